@@ -1,4 +1,5 @@
-//! BGP's messages as bytes. Only this file uses zettabgp; `OVERVIEW.md` lists what it works around.
+//! Encodes and decodes BGP messages. This is the only file that uses the zettabgp library, and
+//! `OVERVIEW.md` lists the library's bugs that it works around.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -10,34 +11,42 @@ use crate::config::{Community, Family};
 use crate::error::{Code, Error};
 
 const HEADER_BYTES: usize = 19;
+/// The maximum size of a BGP message (RFC 4271).
 const MESSAGE_BYTES_MAX: usize = 4096;
-/// An UPDATE holds this many IPv6 prefixes together with this many large communities.
+/// The maximum number of prefixes in one UPDATE. This many IPv6 prefixes fit into a message
+/// together with `COMMUNITIES_MAX` large communities.
 const PREFIXES_MAX: usize = 100;
+/// The maximum number of communities on a route, so that an UPDATE stays within the message size
+/// limit.
 const COMMUNITIES_MAX: usize = 180;
-/// It covers the image pull of an upgrade. A longer time would keep the routes of a node that was shut down for longer too.
+/// The graceful restart time, for which routers keep our routes after the session ends. It covers
+/// the image pull of an upgrade. A longer time would also keep the routes of a node that was shut
+/// down.
 const RESTART_TIME_S: u16 = 300;
-/// Stands for a four-byte ASN where only two bytes fit.
+/// The reserved AS number that replaces a four-byte ASN in a two-byte field (RFC 6793).
 const AS_TRANS: u16 = 23_456;
 const AS_SEQUENCE: u8 = 2;
-/// Type codes and flags of attributes.
+/// The type code and flags of the AS_PATH attribute. The next two constants have the same form.
 const AS_PATH: (u8, u8) = (2, 0x40);
 const AS4_PATH: (u8, u8) = (17, 0xc0);
 const LARGE_COMMUNITIES: (u8, u8) = (32, 0xd0);
-/// The optional parameter of an OPEN, and the codes of the capabilities that are read.
+/// The type of an OPEN's optional parameter that lists capabilities. The next constants are the
+/// codes of the capabilities that we read.
 const CAPABILITIES: u8 = 2;
 const MULTIPROTOCOL: u8 = 1;
 const GRACEFUL_RESTART: u8 = 64;
 const FOUR_BYTE_ASN: u8 = 65;
 
-/// From the router.
+/// A BGP message received from the router.
 #[derive(Debug)]
 pub enum Message {
     Open(Open),
-    /// Its routes are not decoded.
+    /// An UPDATE message. Its routes are not decoded, because this speaker learns no routes.
     Update,
     Notification(Code, String),
     Keepalive,
-    /// None = of another family.
+    /// A request to send one address family's routes again. `None` if the family is not IPv4 or
+    /// IPv6 unicast.
     RouteRefresh(Option<Family>),
 }
 
@@ -51,23 +60,24 @@ pub struct Open {
     pub graceful_restart: bool,
 }
 
-/// The attributes of an announcement.
+/// The BGP path attributes of an announcement.
 pub struct Path<'a> {
     pub next_hop: IpAddr,
     pub med: u32,
-    /// None for iBGP.
+    /// Our AS number for the AS_PATH. `None` for iBGP, where the path is empty.
     pub asn: Option<u32>,
     pub has_four_byte_asn: bool,
     pub local_pref: Option<u32>,
     pub communities: &'a BTreeSet<Community>,
 }
 
-/// Splits the stream into messages. It never holds more than one.
+/// Splits the TCP stream into BGP messages. It never buffers more than one message.
 #[derive(Debug, Default)]
 pub struct Decoder(Vec<u8>);
 
 impl Decoder {
-    /// Takes bytes from `input`; None once it is used up.
+    /// Consumes bytes from `input`, and returns the next complete message. Returns `None` if the
+    /// input ends before a message is complete.
     pub fn decode(&mut self, input: &mut &[u8]) -> Result<Option<Message>, Error> {
         if !self.fill(input, HEADER_BYTES) {
             return Ok(None);
@@ -89,7 +99,8 @@ impl Decoder {
     }
 }
 
-/// Only the mode matters. It is the family of an UPDATE's plain fields, which is IPv4 on any session.
+/// Returns the session parameters that zettabgp requires. Only the transport mode matters: it sets
+/// the family of an UPDATE's non-multiprotocol fields, which is IPv4 on every session.
 fn parameters() -> BgpSessionParams {
     BgpSessionParams::new(
         0,
@@ -156,7 +167,7 @@ fn decode(kind: BgpMessageType, mut body: &[u8]) -> Result<Message, Error> {
     }
 }
 
-/// Takes a value that follows its length.
+/// Removes a length-prefixed field from the start of `bytes`, and returns its value.
 fn field<'a>(bytes: &mut &'a [u8], length_bytes: usize) -> Option<&'a [u8]> {
     let length = bytes.split_off(..length_bytes)?.iter();
     bytes.split_off(..length.fold(0, |sum, byte| sum << 8 | usize::from(*byte)))
@@ -199,10 +210,11 @@ fn read_open(body: &[u8]) -> Option<Open> {
     Some(open)
 }
 
-/// Each with its code and length. `bytes` begins with the length of the optional parameters.
+/// Returns the capabilities of an OPEN that we use, each including its code and length bytes.
+/// `bytes` must start at the length of the optional parameters.
 fn known_capabilities(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     let (mut bytes, length_bytes) = match bytes {
-        // RFC 9072
+        // This is the extended format of RFC 9072, which has two-byte lengths.
         [1..=255, 255, extended @ ..] => (extended, 2),
         _ => (bytes, 1),
     };
@@ -218,12 +230,13 @@ fn known_capabilities(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     bytes.is_empty().then_some(known)
 }
 
-/// Encoded messages that wait to be sent.
+/// A buffer of encoded BGP messages that are waiting to be sent.
 #[derive(Debug, Default)]
 pub struct Encoder(pub Vec<u8>);
 
 impl Encoder {
-    /// The F bit is always set, because the kernel forwards without the speaker.
+    /// Encodes an OPEN message. Graceful restart's forwarding state (F) bit is always set, because
+    /// the kernel keeps forwarding while the speaker is down.
     pub fn open(&mut self, open: &Open, has_restarted: bool) -> Result<(), Error> {
         let families = open.families.iter().copied().map(unicast);
         let mut caps = Vec::from_iter(families.clone().chain([BgpCapability::CapRR]));
@@ -257,7 +270,8 @@ impl Encoder {
         self.frame(BgpMessageType::Notification, &[code, subcode]);
     }
 
-    /// The prefixes are of the next hop's family.
+    /// Encodes UPDATE messages that announce the prefixes. They must be in the same IP family as
+    /// the path's next hop.
     pub fn announce(&mut self, path: &Path<'_>, prefixes: &[IpNet]) -> Result<(), Error> {
         if path.communities.len() > COMMUNITIES_MAX {
             return Err(Error::Encode("it is too long".into()));
@@ -330,7 +344,7 @@ fn nlri(family: Family, prefixes: &[IpNet]) -> BgpAddrs {
     }
 }
 
-/// In the order of their type codes.
+/// Builds the path attributes of an UPDATE, in the order of their type codes.
 fn attributes(path: &Path<'_>) -> impl Iterator<Item = BgpAttrItem> {
     let (mut standard, mut large) = (Vec::new(), Vec::new());
     for community in path.communities {
@@ -357,7 +371,8 @@ fn attributes(path: &Path<'_>) -> impl Iterator<Item = BgpAttrItem> {
     all.into_iter().flatten()
 }
 
-/// AS_PATH, and AS4_PATH if the ASN is too large for the router (RFC 6793).
+/// Encodes the AS_PATH attribute. Also encodes AS4_PATH if our ASN needs four bytes and the router
+/// supports only two (RFC 6793).
 fn as_paths(path: &Path<'_>) -> (Vec<u8>, Option<Vec<u8>>) {
     let Some(asn) = path.asn else {
         return (Vec::new(), None);

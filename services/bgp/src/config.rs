@@ -1,4 +1,4 @@
-//! What to announce, and to whom.
+//! The BGP speaker's configuration: the routes to announce, and the peers to announce them to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,43 +7,48 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 
-/// Each prefix with its MED.
+/// Maps each prefix to announce to its MED (multi-exit discriminator).
 pub type Routes = BTreeMap<IpNet, u32>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Config {
-    /// By name.
+    /// The routers to connect to, by name.
     pub peers: BTreeMap<String, (Peer, Attributes)>,
-    /// Always complete: a new session ends them with End-of-RIB, and the router then drops all others.
+    /// All routes to announce. The set must always be complete, because a new session follows it
+    /// with End-of-RIB, and the router then drops any other route from this node.
     pub routes: Arc<Routes>,
-    /// The speaker sends these routes on its established sessions, and then ends as for a restart.
+    /// If true, the speaker sends these routes on its established sessions and then exits, in a way
+    /// that routers treat as a graceful restart.
     pub is_final: bool,
 }
 
-/// A router. A change of any field needs a new session.
+/// The connection settings for one router. Changing any of them requires a new session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub address: SocketAddr,
     pub source: Option<IpAddr>,
     pub my_asn: u32,
     pub peer_asn: u32,
-    /// None = derived from the host's address.
+    /// This node's BGP router ID. If `None`, it is derived from the host's address.
     pub router_id: Option<Ipv4Addr>,
     pub hold_time_s: u16,
-    /// At most a third of the negotiated hold time is used.
+    /// The interval between keepalives in seconds. It is capped at a third of the negotiated hold
+    /// time.
     pub keepalive_time_s: Option<u16>,
     pub password: Option<Password>,
     pub is_multihop: bool,
     pub graceful_restart: bool,
 }
 
-/// Which routes a peer gets, and what they carry. A change reaches a running session.
+/// Selects the routes that a peer receives, and the attributes that they carry. Changes apply to a
+/// running session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attributes {
-    /// It gets only the routes within these, and is offered their families.
+    /// The peer receives only the routes within these subnets, and its session offers their IP
+    /// families.
     pub subnets: BTreeSet<IpNet>,
     pub communities: BTreeSet<Community>,
-    /// Only sent over iBGP.
+    /// The LOCAL_PREF attribute, which is sent only to iBGP peers.
     pub local_pref: u32,
 }
 
@@ -53,7 +58,7 @@ pub enum Community {
     Large([u32; 3]),
 }
 
-/// For TCP MD5. It is never printed.
+/// The password for TCP MD5 signatures. Its `Debug` output hides the value.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(pub String);
 
@@ -68,7 +73,8 @@ impl Peer {
         self.my_asn == self.peer_asn
     }
 
-    /// Whether the router will take a session with the `next` settings for a graceful restart of this one.
+    /// Returns true if the router will treat a session with the `next` settings as a graceful
+    /// restart of a session with these.
     pub(crate) fn restarts_as(&self, next: &Self) -> bool {
         let ends = |peer: &Self| (peer.address, peer.source, peer.my_asn, peer.peer_asn);
         self.graceful_restart && next.graceful_restart && ends(self) == ends(next)
@@ -89,7 +95,7 @@ impl Attributes {
 }
 
 impl Community {
-    /// "65000:100" or "large:65000:1:2".
+    /// Parses a BGP community such as "65000:100", or a large one such as "large:65000:1:2".
     pub fn parse(text: &str) -> Option<Self> {
         Some(match Vec::from_iter(text.split(':'))[..] {
             [a, b] => Self::Standard([a.parse().ok()?, b.parse().ok()?]),

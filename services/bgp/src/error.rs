@@ -1,10 +1,11 @@
-//! Why a session is down or lacks routes, and what to do about it.
+//! The reasons why a BGP session is down or lacks routes. Each message includes advice on how to
+//! fix the problem.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::config::Family;
 
-/// A NOTIFICATION's error code and subcode (RFC 4271, 4486).
+/// The error code and subcode of a BGP NOTIFICATION message (RFC 4271 and RFC 4486).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Code(pub u8, pub u8);
 
@@ -28,7 +29,7 @@ impl Code {
     pub const REJECTED: Self = Self(6, 5);
     pub const RECONFIGURED: Self = Self(6, 6);
 
-    /// If the router has sent it.
+    /// Returns advice for the administrator, for when the router has sent this code.
     fn advice(self) -> &'static str {
         match self {
             Self::BAD_ID => "it refuses this node's router ID, so set another routerID",
@@ -44,7 +45,8 @@ impl Code {
     }
 }
 
-/// Settings have their names in the BGPPeer object.
+/// A problem with a BGP session. The messages refer to settings by their names in the BGPPeer
+/// object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("cannot connect from {0}: {1}; set a sourceAddress that this node has, or none")]
@@ -121,7 +123,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// What the router is told.
+    /// Returns the NOTIFICATION code to send to the router for this error, or `None` to close the
+    /// connection without one.
     pub fn code(&self) -> Option<Code> {
         match self {
             Self::NoOpen | Self::Silent(_) => Some(Code::HOLD_TIME_EXPIRED),
@@ -134,7 +137,7 @@ impl Error {
         }
     }
 
-    /// Nothing is wrong, and a new session follows.
+    /// Returns true if the session was ended on purpose, and a new one will follow.
     pub fn is_planned(&self) -> bool {
         matches!(self, Self::OtherListener | Self::NewFamily)
     }
@@ -146,7 +149,8 @@ impl Error {
         )
     }
 
-    /// After a failed session, routers turn the neighbor away for a while without giving the reason again.
+    /// Returns true if this error is the likely cause of the vaguer error `later`. After a failed
+    /// session, routers refuse the neighbour for a while without repeating the reason.
     pub fn explains(&self, later: &Self) -> bool {
         let is_vague = |error: &Self| {
             matches!(

@@ -1,4 +1,4 @@
-//! What the speaker needs of the program that runs it.
+//! The interface through which the BGP speaker queries the host's network and reports its status.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -6,23 +6,29 @@ use std::net::{IpAddr, SocketAddr};
 use crate::rival::Rival;
 use crate::status::Status;
 
-/// The defaults suit a host without other speakers.
+/// The services that the BGP speaker needs from the program that runs it. The default methods suit
+/// a host with no other BGP speaker.
 pub trait Host: Send + Sync + 'static {
-    /// For a session from the address `local`: this host's addresses as the router reaches them. None = unknown for now.
+    /// Returns this host's addresses to use as next hops on a session from the address `local`.
+    /// Returns `None` if they are currently unknown.
     fn next_hops(&self, local: IpAddr) -> Option<Vec<IpAddr>>;
 
-    /// Called at each change. None = the peer was removed.
+    /// Receives a peer's status whenever it changes. `None` means that the peer was removed.
     fn report(&self, peer: &str, status: Option<Status>);
 
-    /// For a peer that names none. None = there is no route to the router.
+    /// Returns the local address to connect from, for a peer that has no source address configured.
+    /// Returns `None` if there is no route to the router.
     fn source(&self, router: IpAddr) -> Option<IpAddr>;
 
-    /// The SO_PRIORITY by which the host tells the speaker's packets from a rival's.
+    /// Returns the SO_PRIORITY to set on the speaker's sockets, by which the host distinguishes our
+    /// packets from another BGP speaker's.
     fn socket_priority(&self) -> Option<u32> {
         None
     }
 
-    /// Asked several times a second. Only the question before a new connection `is_thorough`.
+    /// Returns any other program that competes for the BGP session between `local` and `router`. It
+    /// is called several times a second. `is_thorough` is true only before a new connection, when a
+    /// more expensive check is acceptable.
     fn rival(
         &self,
         _peer: &str,
@@ -33,6 +39,7 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
-    /// Only these peers are left.
+    /// Receives the names of the configured peers, so that the host can drop its state for any
+    /// others.
     fn retain(&self, _peers: &BTreeSet<String>) {}
 }

@@ -1,6 +1,8 @@
-//! A BGP speaker that connects to routers and announces prefixes. It accepts no connections and learns no routes.
+//! A BGP speaker that connects to routers and announces prefixes to them. It accepts no connections
+//! and learns no routes.
 //!
-//! Knows nothing of pods, of the ledger, or of the kernel's routes. Read `OVERVIEW.md` first.
+//! The speaker knows nothing of pods, of the ledger, or of the kernel's routes. Read `OVERVIEW.md`
+//! first.
 
 mod codec;
 mod config;

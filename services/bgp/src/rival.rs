@@ -1,25 +1,29 @@
-//! Decides when to leave a session to another program of the host. It has no socket and no clock.
+//! Decides when to yield a BGP session to another program on this host (a rival). It does no I/O,
+//! and is given the current time.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use crate::error::Error;
 
-/// After a session's end, BIRD connects within 5 s, and FRR sooner.
+/// How long to pause our session, so that the router can connect to another program that listens on
+/// the BGP port. After a session ends, BIRD connects within 5 s, and FRR sooner.
 const ROUTER_DIALS_WITHIN: Duration = Duration::from_secs(10);
 
-/// Another program that uses the session's local address.
+/// Another program on this host that may need a BGP session from the same local address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rival {
-    /// It speaks BGP with the router, or may be restarting.
+    /// The program has a BGP session with the router, or had one recently and may be restarting.
     Speaker,
-    /// It connects to the router, but has sent no BGP message.
+    /// The program is connecting to the router's BGP port, but has not sent a BGP message.
     Connection,
-    /// It listens on BGP's port, perhaps for other routers only. The number identifies its socket.
+    /// The program listens on the BGP port, possibly only for other routers. The number identifies
+    /// its socket.
     Listener(u32),
 }
 
-/// Only a router without a session connects to a listener. So each listener gets one turn.
+/// Tracks when to yield to a program that listens on the BGP port. A router connects to it only
+/// while we have no session, so we pause ours once for each such listener.
 #[derive(Debug, Default)]
 pub struct Precedence {
     tried_listener: Option<u32>,
@@ -27,7 +31,9 @@ pub struct Precedence {
 }
 
 impl Precedence {
-    /// Ok = the session may be opened or kept. `is_synced`: the router has the routes, and can keep them during a turn.
+    /// Returns `Ok` if our session may be opened or kept, and an error if it must yield to the
+    /// rival. `is_synced` is true if the router has all our routes, and so can keep them during a
+    /// pause.
     pub fn check(
         &mut self,
         rival: Option<Rival>,
@@ -38,7 +44,8 @@ impl Precedence {
         match rival {
             None => Ok(()),
             Some(Rival::Speaker) => {
-                // After a long outage of the router, it needs a turn again.
+                // Forget earlier pauses, because this speaker will need another one if the router
+                // has a long outage.
                 *self = Self::default();
                 Err(Error::OtherSpeaker(local))
             }

@@ -1,4 +1,5 @@
-//! One BGP session, from its OPEN to its first error. It has no socket and no clock: bytes and time are arguments.
+//! The state machine of one BGP session, from its OPEN until its first error. It does no I/O, and
+//! is given the received bytes and the current time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -13,24 +14,28 @@ use crate::config::{Attributes, Family, Peer, Routes};
 use crate::error::{Code, Error};
 use crate::status::{Progress, State};
 
-/// RFC 4271 suggests four minutes, but a silent peer should be reported sooner.
+/// How long to wait for the router's OPEN, in seconds. RFC 4271 suggests four minutes, but a silent
+/// peer should be reported sooner.
 const OPEN_WITHIN_S: u16 = 10;
+/// How long a session must stay up to count as stable, which resets the reconnect backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
-/// The send hold time of RFC 9687.
+/// How long the router may leave our output unread before the session is closed. This is the send
+/// hold time of RFC 9687.
 const READ_WITHIN: Duration = Duration::from_secs(480);
 
-/// What the router should have.
+/// The routes and attributes that one session should announce to its router.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Export {
     pub routes: Arc<Routes>,
-    /// No other export will follow.
+    /// True if these are the last routes to send before the speaker stops.
     pub is_final: bool,
     pub attributes: Attributes,
-    /// The first of each family is used.
+    /// The candidate next hops. The first one of each IP family is used.
     pub next_hops: Vec<IpAddr>,
-    /// Families that other peers are meant for, so this router may lack them.
+    /// The address families that other peers also cover, so it is no error if this router does not
+    /// support them.
     pub optional: BTreeSet<Family>,
-    /// Those of the OPEN. A running session cannot gain one.
+    /// The address families to offer in the OPEN. A running session cannot add one.
     pub families: BTreeSet<Family>,
 }
 
@@ -39,23 +44,24 @@ pub struct Session {
     router_id: Ipv4Addr,
     state: State,
     offered: BTreeSet<Family>,
-    /// The router's OPEN, without the families that it was not offered.
+    /// The router's OPEN message, restricted to the address families that we offered.
     remote: Option<Open>,
-    /// Zero = there are no timers.
+    /// The session's hold time. Zero disables both the hold timer and keepalives.
     hold_time: Duration,
     decoder: Decoder,
     output: Encoder,
     opened_at: Instant,
     received_at: Instant,
-    /// When the socket last took bytes, or the output began to wait.
+    /// The time at which the socket last accepted bytes, or at which the pending output was queued.
     sent_at: Instant,
     export: Export,
-    /// Adj-RIB-Out, by family. A family is absent until its End-of-RIB.
+    /// The routes that the router has been sent (Adj-RIB-Out), by address family. A family has no
+    /// entry until its End-of-RIB has been queued.
     announced: BTreeMap<Family, Routes>,
-    /// Families whose routes must all be sent again.
+    /// The address families whose routes must all be sent again.
     refresh: BTreeSet<Family>,
     has_changes: bool,
-    /// Why some routes are not announced.
+    /// The reason why some routes cannot be announced on this session, if any.
     gap: Option<Error>,
 }
 
@@ -67,7 +73,8 @@ impl Export {
             .find(|hop| Family::of(*hop) == family)
     }
 
-    /// The IPv4 address, or else a hash of the IPv6 one. Some routers insist that it looks like a unicast address.
+    /// Derives a router ID: the IPv4 next hop, or else a hash of the IPv6 one. The hash is made to
+    /// look like a unicast address, because some routers require that.
     fn router_id(&self) -> Ipv4Addr {
         let octets = match self.next_hop(Family::Ipv4).or(self.next_hop(Family::Ipv6)) {
             Some(IpAddr::V4(address)) => return address,
@@ -81,7 +88,8 @@ impl Export {
 }
 
 impl Session {
-    /// On a new connection. `has_restarted` is graceful restart's R bit.
+    /// Starts a session on a new connection, and queues our OPEN. `has_restarted` sets graceful
+    /// restart's restart state (R) bit.
     pub fn open(
         peer: &Peer,
         export: Export,
@@ -174,7 +182,8 @@ impl Session {
         Ok(())
     }
 
-    /// Runs the timers and fills the output. Nothing is added while output waits, so a router that does not read costs no memory.
+    /// Checks the timers, and queues any updates or keepalive that are due. Nothing is queued while
+    /// earlier output is unsent, so a router that stops reading cannot make the buffer grow.
     pub fn poll(&mut self, now: Instant) -> Result<(), Error> {
         if self.expires_at().is_some_and(|at| at <= now) {
             return Err(match self.state {
@@ -205,7 +214,7 @@ impl Session {
         Ok(())
     }
 
-    /// When to call `poll`, if nothing else happens.
+    /// Returns the time at which `poll` must next be called, even if no data arrives.
     pub fn deadline(&self) -> Option<Instant> {
         self.expires_at().into_iter().chain(self.sends_at()).min()
     }
@@ -226,7 +235,8 @@ impl Session {
         (self.state != State::OpenSent && !interval.is_zero()).then(|| self.sent_at + interval)
     }
 
-    /// Announcements come before withdrawals, because a new prefix may replace an old one.
+    /// Queues the UPDATEs that bring the router's routes for one family up to date. Announcements
+    /// are sent before withdrawals, because a new prefix may replace an old one.
     fn update(&mut self, family: Family) -> Result<(), Error> {
         let wanted = self.wanted(family);
         let Some(remote) = self
@@ -270,7 +280,8 @@ impl Session {
         Ok(())
     }
 
-    /// The family's routes, or none if the session cannot carry them; it then notes the reason.
+    /// Returns the routes to announce in this address family. If the session cannot carry them,
+    /// returns none and records the reason.
     fn wanted(&mut self, family: Family) -> Routes {
         let mut routes = Routes::clone(&self.export.routes);
         routes.retain(|prefix, _| {
@@ -295,29 +306,32 @@ impl Session {
         &self.output.0
     }
 
-    /// The socket has taken this much of the output.
+    /// Records that this many bytes of the output were written to the socket.
     pub fn sent(&mut self, bytes: usize, now: Instant) {
         self.output.0.drain(..bytes);
         self.sent_at = now;
     }
 
-    /// Whether the router was sent all routes.
+    /// Returns true if the session is established and all routes have been sent to the router.
     pub fn is_synced(&self) -> bool {
         self.state == State::Established && !self.has_changes && self.output().is_empty()
     }
 
-    /// Whether the final routes are sent, or cannot be.
+    /// Returns true if the speaker is stopping, and the final routes have been sent or cannot be
+    /// sent.
     pub fn is_finished(&self) -> bool {
         self.export.is_final && (self.state != State::Established || self.is_synced())
     }
 
-    /// The last bytes to send. They make the router drop the routes, also with graceful restart.
+    /// Ends the session with a NOTIFICATION, and returns the last bytes to send. The router then
+    /// drops our routes, even with graceful restart.
     pub fn close(mut self, code: Code) -> Vec<u8> {
         self.output.notification(code);
         self.output.0
     }
 
-    /// Whether the router has kept the session alive for a while.
+    /// Returns true if the session is established, and the router has kept it alive for at least
+    /// `STABLE_AFTER`.
     pub fn is_stable(&self, now: Instant) -> bool {
         let alive_at = if self.hold_time.is_zero() {
             now
@@ -327,7 +341,8 @@ impl Session {
         self.state == State::Established && alive_at >= self.opened_at + STABLE_AFTER
     }
 
-    /// It shows as established only together with its first routes.
+    /// Returns the session's current status. It is reported as established only once its first
+    /// routes have been queued.
     pub fn progress(&self) -> Progress {
         let is_starting = self.has_changes && self.announced.is_empty();
         Progress {

@@ -14,11 +14,14 @@ use tokio::time::timeout;
 use crate::config::{Password, Peer};
 use crate::error::Error;
 
-/// A router drops packets with a wrong password silently, so only this limit reveals one.
+/// The timeout for connecting to a router. A wrong password shows up only as this timeout, because
+/// the router drops such packets silently.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+/// How long to wait for the router to close its side of the connection.
 const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 
-/// `struct tcp_md5sig`: a `sockaddr_storage`, the key's length at 130, and the key at 136.
+/// The bytes of Linux's `struct tcp_md5sig`: a `sockaddr_storage`, the key's length at offset 130,
+/// and the key at offset 136.
 type Md5Key = [u8; 216];
 
 #[derive(Clone, Copy)]
@@ -46,7 +49,8 @@ pub async fn connect(
             .map_err(|error| Error::Password(error.to_string()))?;
     }
     if let Some(priority) = priority {
-        // It fails only without CAP_NET_ADMIN, and then the host cannot watch packets either.
+        // Ignore a failure. It happens only without CAP_NET_ADMIN, and then the host cannot watch
+        // packets for their priority either.
         let _ = setsockopt(&socket, Priority, &priority.cast_signed());
     }
     socket
@@ -76,7 +80,8 @@ fn open(peer: &Peer) -> io::Result<TcpSocket> {
         false => setsockopt(&socket, Ipv6Ttl, &ttl)?,
     }
     socket.set_nodelay(true)?;
-    // For a router that turns the hold timer off.
+    // Enable TCP keepalives, so that a dead router is detected even if it has disabled BGP's hold
+    // timer.
     socket.set_keepalive(true)?;
     Ok(socket)
 }
@@ -101,7 +106,8 @@ fn sign(socket: &TcpSocket, router: IpAddr, Password(password): &Password) -> io
     Ok(setsockopt(socket, TcpMd5Sig, &key)?)
 }
 
-/// It reads until the router closes too: unread bytes would cause a reset, which can discard `last`.
+/// Sends the `last` bytes, and then reads until the router closes the connection. Closing with
+/// unread data would send a TCP reset, which could discard those bytes.
 pub async fn close(mut stream: TcpStream, last: &[u8]) {
     let closing = async {
         stream.write_all(last).await?;

@@ -1,4 +1,5 @@
-//! Runs one task for each peer, which connects, drives a session, and connects again.
+//! Runs one task for each BGP peer. The task connects to the router, runs a session, and reconnects
+//! when that ends.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -24,16 +25,24 @@ use crate::session::{Export, Session};
 use crate::status::{Reporter, State, Status};
 use crate::{offer, socket};
 
+/// The first pause before reconnecting to a router. It doubles after each failure.
 const RETRY_MIN: Duration = Duration::from_millis(250);
+/// The longest pause before reconnecting to a router.
 const RETRY_MAX: Duration = Duration::from_secs(8);
+/// How often a running session checks whether the host's next-hop addresses have changed.
 const NEXT_HOPS_EVERY: Duration = Duration::from_secs(10);
-/// Well within the second for which the host delays a rival's connection.
+/// How often to check for another program that connects to the same router. The host delays such a
+/// connection for one second, and we must yield well within that time.
 const RIVALS_EVERY: Duration = Duration::from_millis(250);
+/// The pause before trying again after yielding to another program.
 const RETRY_BESIDE_RIVAL: Duration = Duration::from_secs(1);
-/// Timers, output and other peers get their turn after each read.
+/// The maximum number of bytes to read at once. Timers, output and other peers are served between
+/// reads.
 const READ_BYTES: usize = 16 * 1024;
 
-/// Follows `config` until it is final or its sender is dropped. Ending or dropping this sends no Cease, so routers see a restart.
+/// Runs the BGP speaker, and applies each change of `config`, until the configuration is final or
+/// its sender is dropped. No Cease is sent when this ends or is dropped, so routers treat that as a
+/// restart.
 pub async fn run(mut config: Receiver<Config>, host: Arc<dyn Host>) {
     let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
     while !config.borrow_and_update().is_final {
@@ -65,10 +74,12 @@ struct PeerTask {
     name: String,
     config: Receiver<Config>,
     host: Arc<dyn Host>,
-    /// No session was established yet.
+    /// True until this task has established its first session. It is sent as graceful restart's
+    /// restart state bit.
     has_restarted: bool,
     precedence: Precedence,
-    /// How often the router has refused the offered families since the last session.
+    /// The number of times that the router has refused our offered address families since the last
+    /// established session.
     refusals: usize,
 }
 
@@ -76,18 +87,21 @@ struct Connection {
     stream: TcpStream,
     local: IpAddr,
     next_hops: Vec<IpAddr>,
-    /// Those that were needed or offered when it was opened.
+    /// The address families that were needed or offered when the connection was opened. Needing any
+    /// other one requires a new session.
     families: BTreeSet<Family>,
     session: Session,
 }
 
 impl PeerTask {
-    /// Returns the peer's name once it is removed.
+    /// Keeps a session with the peer until the peer is removed or the speaker stops, and then
+    /// returns the peer's name.
     async fn run(mut self) -> String {
         while let Some(peer) = self.peer() {
             self.keep_connected(&peer).await;
             if self.peer().is_some() {
-                // Until FRR has closed the old session, it refuses a new one as a collision.
+                // Pause before reconnecting, because FRR refuses a new session as a collision until
+                // it has closed the old one.
                 sleep(RETRY_MIN).await;
             }
         }
@@ -95,7 +109,8 @@ impl PeerTask {
         self.name
     }
 
-    /// None = the peer was removed, or the speaker ends.
+    /// Returns this peer's current settings, or `None` if the peer was removed or the speaker is
+    /// stopping.
     fn peer(&self) -> Option<Peer> {
         let config = self.config.borrow();
         let (peer, _) = config.peers.get(&self.name)?;
@@ -110,7 +125,8 @@ impl PeerTask {
         }
     }
 
-    /// Until the peer is changed or removed.
+    /// Connects to the peer, and reconnects with backoff after each failure, until its settings
+    /// change or it is removed.
     async fn keep_connected(&mut self, peer: &Peer) {
         let (host, name) = (self.host.clone(), self.name.clone());
         let mut reporter = Reporter::new(&name, |status| host.report(&name, Some(status)));
@@ -147,7 +163,8 @@ impl PeerTask {
         }
     }
 
-    /// None = the router should keep the routes for the next session.
+    /// Returns the Cease code to send after the peer was changed or removed. Returns `None` if the
+    /// router should keep our routes for the next session.
     fn cease(&self, old: &Peer) -> Option<Code> {
         match self.config.borrow().peers.get(&self.name) {
             Some((new, _)) => (!old.restarts_as(new)).then_some(Code::RECONFIGURED),
@@ -155,7 +172,8 @@ impl PeerTask {
         }
     }
 
-    /// Ok = the peer was changed or removed, or has the final routes. The connection is left in `slot`, for the caller to close.
+    /// Connects to the peer and runs one session. Returns `Ok` if the peer was changed or removed,
+    /// or has received the final routes. The connection is left in `slot` for the caller to close.
     async fn attempt(
         &mut self,
         peer: &Peer,
@@ -185,7 +203,8 @@ impl PeerTask {
         self.drive(peer, connection, reporter).await
     }
 
-    /// None = the peer was changed or removed.
+    /// Opens the TCP connection, and gives up if another program competes for the session. Returns
+    /// `None` if the peer was changed or removed in the meantime.
     async fn connect(&mut self, peer: &Peer, local: IpAddr) -> Result<Option<TcpStream>, Error> {
         let mut connecting = pin!(socket::connect(peer, local, self.host.socket_priority()));
         let mut is_first = true;
@@ -250,7 +269,8 @@ impl PeerTask {
         }
     }
 
-    /// None = the peer was changed or removed.
+    /// Builds the routes and attributes to announce to this peer. Returns `None` if the peer was
+    /// changed or removed.
     fn export(&self, peer: &Peer, next_hops: &[IpAddr]) -> Option<Export> {
         let config = self.config.borrow();
         let (_, attributes) = config
@@ -258,7 +278,8 @@ impl PeerTask {
             .get(&self.name)
             .filter(|(now, _)| now == peer)?;
         let own = Family::of(peer.address.ip());
-        // Many routers have one session for each family.
+        // A family is optional if another peer in the same AS carries its subnets over that family.
+        // Many routers use one session for each family.
         let is_optional = |family: &Family| {
             *family != own
                 && config.peers.values().any(|(other, its)| {
@@ -286,10 +307,12 @@ impl PeerTask {
 }
 
 impl Connection {
-    /// Writes once and reads once, without waiting.
+    /// Performs one non-blocking write and one non-blocking read, and then runs the session's
+    /// timers.
     fn exchange(&mut self) -> Result<(), Error> {
         let (now, mut buffer) = (Instant::now(), [0; READ_BYTES]);
-        // If it fails, reading fails too, but only after the NOTIFICATION that has the reason.
+        // Ignore a write error. Reading will fail too, but only after it has returned any
+        // NOTIFICATION that gives the reason.
         if !self.session.output().is_empty()
             && let Ok(length) = self.stream.try_write(self.session.output())
         {
@@ -303,7 +326,8 @@ impl Connection {
         self.session.poll(now)
     }
 
-    /// Waits until `exchange` has something to do. `idle_until` is for a session without timers.
+    /// Waits until the socket is ready or a session timer is due. A session without timers waits at
+    /// most until `idle_until`.
     async fn ready(&self, idle_until: Instant) {
         let interest = match self.session.output() {
             [] => Interest::READABLE,
@@ -316,7 +340,8 @@ impl Connection {
     }
 }
 
-/// Between three quarters and all of it, so that the nodes do not return to a router all at once.
+/// Returns a random duration between three quarters of `time` and all of it, so that the nodes do
+/// not all reconnect to a router at once.
 fn jitter(time: Duration) -> Duration {
     time * (75 + (RandomState::new().hash_one(time) % 26) as u32) / 100
 }

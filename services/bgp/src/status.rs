@@ -1,4 +1,4 @@
-//! What people see of a peer, across its sessions.
+//! The status of a BGP peer as shown to administrators, which stays steady across reconnects.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -6,13 +6,17 @@ use tracing::{info, warn};
 
 use crate::error::Error;
 
-/// After an error, BIRD turns a neighbor away for up to five minutes.
+/// How long a specific error stays displayed while the router only refuses connections. After an
+/// error, BIRD refuses a neighbour for up to five minutes.
 const CAUSE_LASTS: Duration = Duration::from_secs(330);
+/// The number of short-lived sessions after which a peer counts as flapping.
 const FLAPPING_FROM: usize = 2;
-/// So that a router with ever new errors fills neither the log nor the memory.
+/// The maximum number of different errors that are logged for a peer until its session is stable.
+/// It stops a router with ever new errors from filling the log or the memory.
 const LOGGED_MAX: usize = 16;
 
-/// As in RFC 4271; `Debug` prints its names.
+/// The state of a BGP session. The variants have their names from RFC 4271, and `Debug` prints
+/// those.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
     Idle,
@@ -26,17 +30,18 @@ pub enum State {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     pub state: State,
-    /// When the session was established or lost, or else first tried.
+    /// The time at which the session was last established or lost, or else at which it was first
+    /// attempted.
     pub since: SystemTime,
-    /// The number of prefixes that the router was sent.
+    /// The number of prefixes that have been announced to the router.
     pub routes: usize,
-    /// Both sides have offered it.
+    /// True if both sides offered graceful restart.
     pub graceful_restart: bool,
-    /// Why the session is down or lacks routes, and what to do.
+    /// The reason why the session is down or lacks routes, with advice on how to fix it.
     pub error: Option<String>,
 }
 
-/// One session at one moment.
+/// A snapshot of one BGP session's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     pub state: State,
@@ -45,7 +50,8 @@ pub struct Progress {
     pub error: Option<Error>,
 }
 
-/// Keeps the status steady while attempts fail, and logs each error once.
+/// Publishes a peer's status. It keeps the status steady while connection attempts keep failing,
+/// and logs each error once.
 pub struct Reporter<F> {
     name: String,
     publish: F,
@@ -53,9 +59,10 @@ pub struct Reporter<F> {
     since: SystemTime,
     failure: Option<(Error, Instant)>,
     is_stable: bool,
-    /// Sessions that were established and lost since the last stable one.
+    /// The number of sessions that were established and lost since the last stable one.
     flaps: usize,
-    /// None stands for an established session.
+    /// The errors that have already been logged. A `None` entry means that "session established"
+    /// was logged.
     logged: Vec<Option<Error>>,
 }
 
@@ -75,8 +82,9 @@ impl<F: Fn(Status)> Reporter<F> {
         reporter
     }
 
-    /// After a failure, only success is shown: each change costs the servers a report.
-    /// A flapping session keeps showing its last error, which would else be visible only for moments.
+    /// Publishes a session's new state. After a failure, intermediate states are skipped until a
+    /// session is established, because each change causes a report to the servers. A flapping
+    /// session keeps showing its last error, which would otherwise be visible only briefly.
     pub fn progress(&mut self, mut progress: Progress, is_stable: bool) {
         self.is_stable = is_stable;
         if is_stable {
@@ -104,11 +112,13 @@ impl<F: Fn(Status)> Reporter<F> {
             return self.show(Progress::default());
         }
         if error.is_rival() {
-            // Once the rival is gone, the new session must not go on naming it.
+            // Do not count yielding to another program as flapping, so that the next session does
+            // not keep showing that error.
             self.flaps = 0;
         }
         if std::mem::take(&mut self.is_stable) {
-            // An old error is news again.
+            // The session was stable until now, so log errors again even if they were logged
+            // before.
             self.logged.clear();
         } else if was_up {
             self.flaps += 1;

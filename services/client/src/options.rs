@@ -1,4 +1,4 @@
-//! How to reach Berth, and for how long to try.
+//! The client's options: how to reach the Berth servers, and how long to keep trying.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -6,51 +6,58 @@ use std::time::Duration;
 
 use berth_conventions::input;
 
-/// What a client is made from. [`crate::Client::new`] checks it.
+/// The options for creating a client. [`crate::Client::new`] validates them.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// "http://host:port", "https://host:port" or "unix:///path", at least one. The first is tried first.
+    /// The servers' endpoints, each of the form "http://host:port", "https://host:port" or
+    /// "unix:///path". At least one is required, and the first is tried first.
     pub endpoints: Vec<String>,
-    /// Servers that are called elsewhere than the cluster says, as through a tunnel: an endpoint, and the one to call instead.
+    /// Maps a server's endpoint to the endpoint to connect to instead, for servers that are reached
+    /// through a tunnel or port forward.
     pub tunnels: BTreeMap<String, String>,
-    /// Says at which addresses the endpoints' hosts are now: see [`crate::HostsFile`].
+    /// A file that gives the current addresses of the endpoints' hosts. See [`crate::HostsFile`].
     pub hosts_file: Option<PathBuf>,
-    /// Needed for https.
+    /// The certificate files, which are required for https endpoints.
     pub tls: Option<TlsFiles>,
-    /// For each call, in all, unless [`crate::Client::until`] says otherwise.
+    /// The total time limit of each call, including retries. [`crate::Client::until`] overrides it.
     pub deadline: Duration,
-    /// Whether to go on trying until the deadline when nobody listens at any endpoint, as a shim must; a person who
-    /// mistyped an endpoint wants to hear of it at once. A leader that is being elected is waited for in both cases.
+    /// Whether to keep retrying until the deadline if no endpoint accepts a connection. The CNI
+    /// plugin needs that, whereas a person who mistyped an endpoint should get the error
+    /// immediately. A call waits for a leader election either way.
     pub wait_for_server: bool,
-    /// W3C `traceparent` to send along, as it came.
+    /// A W3C `traceparent` header to send unchanged with each call.
     pub traceparent: Option<String>,
 }
 
-/// PEM files, read when the client is made, and again when they change.
+/// The paths of the PEM files for TLS. They are read when the client is created, and again whenever
+/// they change.
 #[derive(Clone, Debug)]
 pub struct TlsFiles {
-    /// Who signed the servers' certificates. None is not "anyone": then nothing is trusted.
+    /// The file with the CA that signed the servers' certificates. No other CA is trusted.
     pub authority: PathBuf,
-    /// Our certificate and its key.
+    /// The files with the client's own certificate and its private key.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// The name that servers' certificates carry, if it is not the endpoint's host.
+    /// The name to expect in the servers' certificates, if it differs from the endpoint's host.
     pub server_name: Option<String>,
 }
 
-/// A call that takes longer is of no use to a person, and a runtime gives its own deadline.
+/// The default time limit of a call. It is meant for interactive use, because the CNI plugin sets
+/// its own deadline.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
 
 // === impl Options ===
 
 impl Options {
-    /// Servers, or one of them: the leader is found by itself.
+    /// Creates default options for these server endpoints. One server is enough, because the client
+    /// finds the leader through it.
     pub fn endpoints<I>(endpoints: I) -> Self
     where
         I: IntoIterator,
         I::Item: Into<String>,
     {
         Self {
-            // "http://a:7400, http://b:7400" in a variable leaves a blank.
+            // Trim the endpoints, because a list such as "http://a:7400, http://b:7400" in an
+            // environment variable leaves spaces.
             endpoints: { endpoints.into_iter().map(Into::into) }
                 .map(|endpoint: String| input::endpoint(&endpoint))
                 .filter(|endpoint| !endpoint.is_empty())
@@ -64,7 +71,7 @@ impl Options {
         }
     }
 
-    /// A node agent's unix socket.
+    /// Creates default options for calling a node's agent on its Unix socket.
     pub fn socket(path: &str) -> Self {
         Self::endpoints([format!("unix://{path}")])
     }

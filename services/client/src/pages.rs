@@ -5,24 +5,25 @@ use futures::future::BoxFuture;
 
 use crate::{Client, Error};
 
-/// A request whose answer comes in pages.
+/// A request for a listing whose response is split into pages.
 pub trait PagedRequest: Clone {
-    /// The answer to one call.
+    /// The response to one call, which holds one page.
     type Page;
-    /// What is listed.
+    /// The type of the listed items.
     type Item;
 
-    /// Asks for one page.
+    /// Sends the request, and returns one page.
     fn send(self, client: &Client) -> BoxFuture<'_, Result<Self::Page, Error>>;
 
-    /// Makes this the request for the page after `page`. Returns false if there is none.
+    /// Updates the request to ask for the page after `page`. Returns false if `page` was the last
+    /// one.
     fn advance(&mut self, page: &Self::Page) -> bool;
 
-    /// The page's items and revision.
+    /// Extracts the items and the ledger revision from a page.
     fn rows(page: Self::Page) -> Rows<Self::Item>;
 }
 
-/// The items of one or more pages.
+/// The items from one or more pages of a listing.
 #[derive(Debug)]
 pub struct Rows<T> {
     /// The items, in the server's order.
@@ -31,7 +32,7 @@ pub struct Rows<T> {
     pub revision: u64,
 }
 
-/// A listing that is being read. See [`Client::pages`].
+/// A cursor that fetches a listing page by page. Created by [`Client::pages`].
 #[derive(Debug)]
 pub struct Pages<'a, R> {
     client: &'a Client,
@@ -41,8 +42,8 @@ pub struct Pages<'a, R> {
 }
 
 impl<R: PagedRequest> Pages<'_, R> {
-    /// Fetches the next page, or returns `None` after the last. A page may be empty although more follow. After an error, the
-    /// next call asks for the same page again.
+    /// Fetches the next page, or returns `None` after the last one. A page may be empty even though
+    /// more follow. After an error, the next call requests the same page again.
     pub async fn next(&mut self) -> Result<Option<R::Page>, Error> {
         if self.is_read {
             return Ok(None);
@@ -53,12 +54,12 @@ impl<R: PagedRequest> Pages<'_, R> {
         Ok(Some(page))
     }
 
-    /// Whether the first page has been fetched.
+    /// Returns true if the first page has been fetched.
     pub fn is_begun(&self) -> bool {
         self.is_begun
     }
 
-    /// Whether the last page has been fetched.
+    /// Returns true if the last page has been fetched.
     pub fn is_read(&self) -> bool {
         self.is_read
     }
@@ -75,7 +76,7 @@ impl Client {
         }
     }
 
-    /// Collects the items of all pages.
+    /// Fetches all pages of a listing, and returns their items.
     pub async fn list_all<R: PagedRequest>(&self, request: R) -> Result<Rows<R::Item>, Error> {
         let mut items = Vec::new();
         let mut revision = 0;

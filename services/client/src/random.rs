@@ -1,15 +1,17 @@
-//! Enough randomness for jitter and for ids that do not collide, without a library: the standard library seeds its
-//! hashers from the operating system.
+//! Random numbers for retry jitter and for unique request IDs. No library is needed, because the
+//! standard library seeds its hashers from the operating system.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::Duration;
 
-/// A fresh id for a change that an administrator asks for: 32 hex digits, never seen before.
+/// Returns a new random request ID of 32 hex digits, which identifies an administrator's change
+/// across retries.
 pub fn request_id() -> String {
     format!("{:016x}{:016x}", number(), number())
 }
 
-/// Between half of `duration` and all of it, so that many who wait do not come back at once.
+/// Returns a random duration between half of `duration` and all of it, so that many waiting clients
+/// do not retry at the same time.
 pub(crate) fn jittered(duration: Duration) -> Duration {
     let share = (number() % 1024) as u32;
     duration / 2 + duration / 2 * share / 1024

@@ -1,4 +1,5 @@
-//! A read buffer below TLS. rustls reads 4 to 18 KiB at a time, and each read costs a system call and often a TCP window update.
+//! A read buffer between the TCP socket and TLS. Without it, rustls reads only 4 to 18 KiB at a
+//! time, and each read costs a system call and often a TCP window update.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -7,13 +8,15 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
+/// The size of the buffer that is filled during a burst of data.
 const BUFFER_BYTES: usize = 128 << 10;
 
-/// A reader that buffers only during a burst, so small answers are not copied and an idle connection holds no memory.
+/// A reader that buffers only during a burst of data. Small responses are not copied, and an idle
+/// connection holds no buffer.
 pub(crate) struct ReadAhead<T> {
     inner: T,
     unread: BytesMut,
-    /// The last read was enough to fill the caller's buffer, so more is likely to wait.
+    /// True if the last read filled the caller's buffer, so that more data is probably waiting.
     is_burst: bool,
 }
 

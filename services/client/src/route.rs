@@ -1,4 +1,5 @@
-//! One endpoint with its one connection, made when first needed and shared by all calls.
+//! One server endpoint and its connection. The connection is opened on first use, and shared by all
+//! calls.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,38 +11,44 @@ use crate::{Certificates, Channel, Error, HostsFile, Pem, channel};
 
 pub(crate) struct Route {
     name: String,
-    /// Where it is called.
+    /// The endpoint to connect to. It differs from `name` if the server is reached through a
+    /// tunnel.
     endpoint: String,
     hosts: HostsFile,
-    /// Needed only for `https://` endpoints.
+    /// The TLS certificates, which are set only for `https://` endpoints.
     certificates: Option<Certificates>,
-    /// How many were made. Locked while connecting, so that a thousand calls at once make one connection.
+    /// The number of connections made so far. The lock is held while connecting, so that many
+    /// concurrent calls share one new connection.
     connecting: Mutex<u64>,
     connection: std::sync::Mutex<Option<Connection>>,
-    /// Whether the other side has ever answered: until then it may be the certificate that it does not like.
+    /// True if the server has ever responded. Until it has, a broken connection may mean that it
+    /// rejects our certificate.
     has_answered: AtomicBool,
 }
 
-/// A channel, and which of its route's it is.
+/// A connection to a server, with a sequence number that distinguishes it from the route's earlier
+/// connections.
 #[derive(Clone)]
 pub(crate) struct Connection {
     pub(crate) channel: Channel,
     number: u64,
-    /// Of the certificates that it was made with.
+    /// The version number of the certificates that the connection was made with.
     renewal: u64,
 }
 
-/// Why there is no connection.
+/// The reason why a connection could not be opened.
 pub(crate) struct Failure {
     pub(crate) reason: String,
-    /// One side does not take the other's certificate, and will not before somebody renews it.
+    /// True if one side rejected the other's certificate. Retrying cannot help until a certificate
+    /// is renewed.
     pub(crate) is_distrust: bool,
 }
 
 // === impl Route ===
 
 impl Route {
-    /// To the server that is named so, and called there.
+    /// Creates a route to the server that the cluster knows as `name`, and that is reached at the
+    /// endpoint `called`.
     pub(crate) fn new(
         name: &str,
         called: &str,
@@ -64,23 +71,24 @@ impl Route {
         })
     }
 
-    /// As it was given.
+    /// Returns the server's endpoint as it was configured, or as a leader hint named it.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    /// None in clear text.
+    /// Returns the route's TLS certificates, or `None` if it does not use TLS.
     pub(crate) fn certificates(&self) -> Option<&Certificates> {
         self.certificates.as_ref()
     }
 
-    /// The other side answered, whatever it said.
+    /// Records that the server has responded, with either a success or an error.
     pub(crate) fn answered(&self) {
         self.has_answered.store(true, Ordering::Relaxed);
     }
 
-    /// Why a connection broke, with what to look at if it was one over TLS on which nothing was ever answered: a server
-    /// that refuses our certificate says so only then (TLS 1.3), and the connection may be gone before it is heard.
+    /// Adds a hint about certificates to the reason why a connection broke, if the server has never
+    /// responded over TLS. With TLS 1.3, a server rejects our certificate only after the handshake,
+    /// and the connection may close before we read its alert.
     pub(crate) fn broken(&self, reason: String) -> String {
         let never_answered = !self.has_answered.load(Ordering::Relaxed);
         match self.own_file() {
@@ -92,25 +100,27 @@ impl Route {
         }
     }
 
-    /// The file of the certificate that we show there.
+    /// Returns the path of the client certificate that is presented to this server, if any.
     pub(crate) fn own_file(&self) -> Option<&std::path::Path> {
         self.certificates.as_ref()?.own_file()
     }
 
-    /// Whether a hint from here may lead there: never from an encrypted connection to a plain one.
+    /// Returns true if a leader hint from this server may be followed to `other`. Both must have
+    /// the same scheme, so that a hint never leads from TLS to an unencrypted connection.
     pub(crate) fn may_lead_to(&self, other: &str) -> bool {
         let scheme = |name: &str| name.split(':').next().map(str::to_ascii_lowercase);
         scheme(&self.name) == scheme(other)
     }
 
-    /// The connection, if there is one, made with the newest certificates.
+    /// Returns the existing connection, if it is still open and was made with the current
+    /// certificates.
     pub(crate) fn ready(&self) -> Option<Connection> {
         let mut ready = self.connection().clone()?;
         let renewal = self.certificates.as_ref().map(|all| all.current().number);
         (renewal.unwrap_or(0) == ready.renewal && ready.channel.is_open()).then_some(ready)
     }
 
-    /// The connection, made now if there is none.
+    /// Returns the route's connection, and opens one first if there is no usable one.
     pub(crate) async fn connect(&self) -> Result<Connection, Failure> {
         let mut made = self.connecting.lock().await;
         if let Some(ready) = self.ready() {
@@ -139,7 +149,8 @@ impl Route {
         Ok(fresh)
     }
 
-    /// The certificates as they are now. One that has expired is not even shown: nobody would take it.
+    /// Returns the current certificates. Fails if our own is expired or not yet valid, because no
+    /// server would accept it.
     fn pem(&self) -> Result<Option<Arc<Pem>>, Failure> {
         let Some(certificates) = &self.certificates else {
             return Ok(None);
@@ -154,7 +165,8 @@ impl Route {
         Ok(Some(pem))
     }
 
-    /// The connection broke: the next call makes another, unless somebody has.
+    /// Drops a broken connection, so that the next call opens a new one. Does nothing if another
+    /// call has already replaced it.
     pub(crate) fn forget(&self, broken: &Connection) {
         let mut connection = self.connection();
         if connection
@@ -171,14 +183,16 @@ impl Route {
     }
 }
 
-/// A URI's port may be any number of digits; one that is none of TCP's would quietly be the scheme's own.
+/// Checks that an endpoint's port is a valid TCP port. A URI allows any digits there, and an
+/// invalid port would silently be replaced by the scheme's default.
 fn check_port(name: &str) -> Result<(), String> {
     let rest = match name.split_once("://") {
         Some(("http" | "https", rest)) => rest,
         _ => return Ok(()),
     };
     let authority = rest.split('/').next().unwrap_or_default();
-    // Behind the bracket of an IPv6 address, which has colons itself.
+    // Look for the port only after the closing bracket, because an IPv6 address contains colons
+    // itself.
     let behind = authority.rsplit(']').next().unwrap_or_default();
     match behind.rsplit_once(':') {
         Some((_, port)) if port.parse::<u16>().is_err() || port == "0" => Err(format!(
@@ -188,7 +202,7 @@ fn check_port(name: &str) -> Result<(), String> {
     }
 }
 
-/// Whether it is an encrypted one.
+/// Validates an endpoint, and returns true if it uses TLS.
 fn check_endpoint(name: &str, certificates: Option<&Certificates>) -> Result<bool, String> {
     let encrypted = match name.split_once("://") {
         Some(("http" | "unix", _)) => false,

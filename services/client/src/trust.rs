@@ -1,4 +1,5 @@
-//! What a broken connection says of certificates, in words that name what to mend.
+//! Recognizes certificate problems in connection errors, and describes them with advice on how to
+//! fix them.
 
 use std::error::Error;
 use std::fmt::Write;
@@ -8,22 +9,27 @@ use std::path::Path;
 use rustls::CertificateError;
 use x509_parser::time::ASN1Time;
 
-/// How the library names an alert of the other side. HTTP/2 hands on the text alone.
+/// The text with which rustls reports a TLS alert from the other side. It is matched as text,
+/// because the HTTP/2 library passes on only the message.
 const ALERT: &str = "received fatal alert: ";
 
-/// What HTTP/2 makes of an alert that answers clear text: its first bytes would be a frame of 1.3 MB. An older HTTP reads like it.
+/// The HTTP/2 error that results when a TLS server answers an unencrypted request. The first bytes
+/// of its alert look like a frame of 1.3 MB. A response in an older HTTP version causes the same
+/// error.
 const ALERT_AS_FRAME: &str = "frame with invalid size";
 
-/// In the words for a server that has refused our certificate because it is revoked.
+/// The part of our error message that shows that a server rejected our certificate as revoked.
 const REVOKED: &str = " as revoked: ";
 
-/// Whether an error's text says that our own certificate is revoked. It is text because the agent passes it on as such.
+/// Returns true if an error message says that our own certificate is revoked. It takes text because
+/// the agent stores errors as text.
 pub fn says_revoked(error: &str) -> bool {
     error.contains(REVOKED)
 }
 
-/// Why one side does not take the other's certificate; none if something else broke. Trying again changes nothing before somebody has
-/// renewed a file. `own` is our certificate's.
+/// Returns an explanation if the error means that one side rejected the other's certificate, or
+/// `None` for any other error. Retrying cannot help until a certificate is replaced. `own` is the
+/// path of our certificate.
 pub fn distrust(error: &(dyn Error + 'static), own: Option<&Path>) -> Option<String> {
     let mut cause = Some(error);
     while let Some(error) = cause {
@@ -75,7 +81,8 @@ fn theirs(why: &CertificateError) -> String {
     }
 }
 
-/// The other side's word on our certificate (RFC 8446 §6.2).
+/// Explains a TLS alert with which the server rejected our certificate (RFC 8446 §6.2). Returns
+/// `None` for other alerts.
 fn ours(alert: &str, own: Option<&Path>) -> Option<String> {
     let own = match own {
         Some(path) => format!("our certificate {}", path.display()),
@@ -102,7 +109,7 @@ fn ours(alert: &str, own: Option<&Path>) -> Option<String> {
     })
 }
 
-/// "2026-12-22 21:04:51 UTC"
+/// Formats a Unix timestamp like "2026-12-22 21:04:51 UTC".
 pub(crate) fn date(seconds: i64) -> String {
     let Ok(time) = ASN1Time::from_timestamp(seconds) else {
         return "an out-of-range date".to_owned();
@@ -113,7 +120,8 @@ pub(crate) fn date(seconds: i64) -> String {
     format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
 }
 
-/// All causes in one line; tonic's own text is only "transport error".
+/// Joins an error and all of its causes into one line, because tonic's own message is only
+/// "transport error".
 pub fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

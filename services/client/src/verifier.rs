@@ -1,4 +1,5 @@
-//! Verifies a server's certificate as rustls does, and then looks for it in the authority's CRLs.
+//! Verifies a server's certificate as rustls does, and then also checks it against the revocation
+//! lists in the CA file.
 
 use std::sync::Arc;
 

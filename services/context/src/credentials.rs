@@ -1,4 +1,4 @@
-//! Where an administrator's certificate is kept: every berthctl finds it that names no other.
+//! Stores an administrator's certificate, which berthctl uses unless another one is specified.
 
 use std::fs;
 use std::io::{self, Write};
@@ -11,17 +11,17 @@ use crate::error::Error;
 
 const NAMESPACE: &str = "namespace";
 
-/// A user's own.
+/// The folder that holds a user's saved certificate and contexts.
 #[derive(Debug)]
 pub struct Files {
-    /// `~/.config/berth`
+    /// The folder's path, normally `~/.config/berth`.
     pub folder: PathBuf,
 }
 
 // === impl Files ===
 
 impl Files {
-    /// As the environment has the user's folders.
+    /// Locates the current user's folder, from `XDG_CONFIG_HOME` or else `HOME`.
     pub fn of_user() -> Result<Self, Error> {
         let folder = |name: &str| std::env::var_os(name).filter(|folder| !folder.is_empty());
         let configuration = folder("XDG_CONFIG_HOME").map(PathBuf::from);
@@ -37,7 +37,7 @@ impl Files {
         }
     }
 
-    /// For a client; none before the first login.
+    /// Returns the saved TLS files for a client, or `None` if the user has not logged in yet.
     pub fn found(&self) -> Option<TlsFiles> {
         let [authority, certificate, key] = self.paths();
         let all = [&authority, &certificate, &key];
@@ -48,7 +48,7 @@ impl Files {
         })
     }
 
-    /// Of whose servers they are.
+    /// Returns the Kubernetes namespace of the servers that the saved certificate is for.
     pub fn namespace(&self) -> Result<String, Error> {
         let found = fs::read_to_string(self.folder.join(NAMESPACE));
         found.map_err(|_| Error::NothingFound {
@@ -57,7 +57,8 @@ impl Files {
         })
     }
 
-    /// In place of those of the last login. Only the user may read them.
+    /// Saves the CA, the certificate and the key, replacing those of the last login. Only the user
+    /// can read the files.
     pub fn write(&self, pem: [&str; 3], namespace: &str) -> Result<(), Error> {
         let failed = |path: &Path, source| Error::File {
             path: path.to_owned(),
@@ -79,10 +80,10 @@ impl Files {
     }
 }
 
-/// Whole or not at all, and readable only by the user.
+/// Atomically replaces a file with one that only the user can read.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let fresh = path.with_extension("new");
-    // One that was left behind may have other rights.
+    // Remove any leftover temporary file, because it may have different permissions.
     if fresh.exists() {
         fs::remove_file(&fresh)?;
     }

@@ -1,9 +1,9 @@
-//! Why the user's settings cannot be used.
+//! The error type for reading and writing a user's settings.
 
 use std::io;
 use std::path::PathBuf;
 
-/// Why the user's settings cannot be used.
+/// The reason why the user's contexts or certificate cannot be read, written or used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{what}; {next}")]

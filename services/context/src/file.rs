@@ -1,4 +1,5 @@
-//! The file of contexts. People may edit it.
+//! Reads and writes `contexts.toml`, the user's list of named server connections. Users may also
+//! edit it by hand.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -26,12 +27,13 @@ pub struct Context {
     pub tls_ca: Option<PathBuf>,
     pub tls_cert: Option<PathBuf>,
     pub tls_key: Option<PathBuf>,
-    /// As in `berthctl --time-zone`.
+    /// The time zone in which to show times, in the same format as `berthctl --time-zone`.
     pub time_zone: Option<String>,
 }
 
 impl Contexts {
-    /// A user without the file, or without a home, has none.
+    /// Reads the user's contexts. Returns an empty set if the file or the home directory does not
+    /// exist.
     pub fn read() -> Result<Self, Error> {
         let Some(path) = Files::of_user()
             .ok()
@@ -61,7 +63,8 @@ impl Contexts {
             .map_err(|source| Error::File { path, source })
     }
 
-    /// Relative paths begin at the file's folder, as in a kubeconfig.
+    /// Returns the context with this name. Its relative paths are resolved against the file's
+    /// folder, as in a kubeconfig.
     pub fn named(&self, name: &str) -> Result<Context, Error> {
         let missing = || {
             let names = Vec::from_iter(self.contexts.keys().cloned()).join(", ");
@@ -87,7 +90,7 @@ impl Contexts {
 }
 
 impl Context {
-    /// Makes relative paths begin at this folder.
+    /// Resolves the context's relative paths against this folder.
     pub fn under(mut self, folder: PathBuf) -> Self {
         for path in [&mut self.tls_ca, &mut self.tls_cert, &mut self.tls_key]
             .into_iter()

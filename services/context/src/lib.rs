@@ -1,6 +1,7 @@
-//! A user's contexts and saved certificate, in `~/.config/berth`. `berthctl` and `berth-loadtest` find their servers by them.
+//! Reads a user's saved contexts and certificate from `~/.config/berth`. `berthctl` and
+//! `berth-loadtest` use them to find and connect to the servers.
 //!
-//! Knows nothing of what is asked of the servers.
+//! This crate knows nothing of the requests that those programs send.
 
 mod credentials;
 mod error;

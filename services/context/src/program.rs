@@ -1,9 +1,10 @@
-//! Finds the server's program on this machine.
+//! Finds the server binary, `berthd`, on this machine.
 
 use std::env;
 use std::path::PathBuf;
 
-/// The one that the variable `BERTHD` names, else the one beside this program, else the one in the PATH.
+/// Returns the path of `berthd`: the value of the variable `BERTHD`, or else the file next to this
+/// program, or else the bare name for a search of `PATH`.
 pub fn berthd() -> PathBuf {
     if let Some(said) = env::var_os("BERTHD") {
         return said.into();

@@ -1,4 +1,5 @@
-//! The order of precedence: options, then `--context`, then variables, then the current context.
+//! Merges connection settings in this order of precedence: command-line options, `--context`,
+//! environment variables, and the current context.
 
 use berth_client::TlsFiles;
 use clap::ArgMatches;
@@ -9,7 +10,8 @@ use crate::error::Error;
 use crate::file::{Context, Contexts};
 
 impl Context {
-    /// Completes a command line's values from the named or the current context. `matches` has `endpoints`, `tls_ca` and `tls_cert`.
+    /// Fills in the settings that the command line leaves open, from the context `name` or else the
+    /// current one. `matches` must have the arguments `endpoints`, `tls_ca` and `tls_cert`.
     pub fn resolve(mut self, name: Option<&str>, matches: &ArgMatches) -> Result<Self, Error> {
         let outranked = name.map_or(ValueSource::DefaultValue, |_| ValueSource::EnvVariable);
         let is_open = |id| matches.value_source(id) <= Some(outranked);
@@ -33,7 +35,8 @@ impl Context {
         Ok(self)
     }
 
-    /// The files that it names, or else those of the last `berthctl login`.
+    /// Returns the TLS files that this context names. If it names none but uses https, returns
+    /// those saved by the last `berthctl login`.
     pub fn tls(&self) -> Result<Option<TlsFiles>, Error> {
         let identity = self.tls_cert.clone().zip(self.tls_key.clone());
         Ok(match (&self.tls_ca, identity) {
@@ -50,7 +53,7 @@ impl Context {
         })
     }
 
-    /// Whether certificates are needed.
+    /// Returns true if any endpoint uses https, so that certificates are needed.
     pub fn is_encrypted(&self) -> bool {
         let mut endpoints = self.endpoints.iter();
         endpoints.any(|endpoint| endpoint.trim().starts_with("https://"))

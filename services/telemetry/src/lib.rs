@@ -1,7 +1,7 @@
-//! What a program says of itself: log lines, traces, metrics.
+//! Logging, tracing and metrics for Berth's programs.
 //!
-//! Knows nothing of what is told. Callers use `tracing`'s macros and the types here; no name of OpenTelemetry's or of
-//! Prometheus' libraries leaves this crate.
+//! This crate knows nothing of what the programs log or measure. Callers use `tracing`'s macros and
+//! the types defined here, and no type from the OpenTelemetry or Prometheus libraries is exposed.
 
 pub mod attributes;
 
