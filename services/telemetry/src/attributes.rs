@@ -1,4 +1,5 @@
-//! Describes spans by OpenTelemetry's conventions for gRPC and Kubernetes. These attributes go to the collector, and not into log lines.
+//! Sets span attributes according to OpenTelemetry's conventions for gRPC and Kubernetes. They are
+//! exported to the trace collector, but do not appear in log lines.
 
 use std::fmt::Display;
 
@@ -7,7 +8,7 @@ use tonic::Code;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-/// The pod that a call is about.
+/// Identifies the pod that a traced call is about.
 #[derive(Clone, Copy, Debug)]
 pub struct Pod<'a> {
     pub namespace: &'a str,
@@ -15,7 +16,8 @@ pub struct Pod<'a> {
     pub uid: &'a str,
 }
 
-/// `path` is the method's, such as "/berth.v1.Allocator/Allocate".
+/// Sets the gRPC service and method attributes from a method path such as
+/// "/berth.v1.Allocator/Allocate".
 pub fn rpc(span: &Span, path: &str) {
     let (service, method) = rpc_name(path).split_once('/').unwrap_or_default();
     set(span, "rpc.system", "grpc");
@@ -23,12 +25,12 @@ pub fn rpc(span: &Span, path: &str) {
     set(span, "rpc.method", method);
 }
 
-/// The name of a call's span, for its field `otel.name`.
+/// Returns the span name for a gRPC method path, to be used in the span's `otel.name` field.
 pub fn rpc_name(path: &str) -> &str {
     path.trim_start_matches('/')
 }
 
-/// Records a call's status code, and marks the span as an error if the call was refused.
+/// Records a call's gRPC status code, and marks the span as an error if the call failed.
 pub fn rpc_ended(span: &Span, refusal: Option<&tonic::Status>) {
     if span.is_disabled() {
         return;
@@ -50,12 +52,13 @@ pub fn node(span: &Span, name: &str) {
     set(span, "k8s.node.name", name);
 }
 
-/// `id` is that of the pod's sandbox.
+/// Sets the span's container ID attribute to the ID of the pod's sandbox.
 pub fn container(span: &Span, id: &str) {
     set(span, "container.id", id);
 }
 
-/// The first address is the pod's IP, as in its status.
+/// Sets the span's attributes for the pod's first two addresses. The first one is the pod IP, as in
+/// the pod's status.
 pub fn addresses(span: &Span, addresses: impl IntoIterator<Item: Display>) {
     if span.is_disabled() {
         return;

@@ -1,4 +1,5 @@
-//! Connects to a collector that a hosts file lists. Berth starts before a cluster's DNS, so it must not depend on that for a Service's name.
+//! Connects to the trace collector by looking its name up in a hosts file. Berth starts before the
+//! cluster's DNS, so it cannot rely on DNS to resolve a Service's name.
 
 use std::error::Error;
 use std::io;
@@ -12,10 +13,11 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::environment;
 
-/// The default of OpenTelemetry's specification.
+/// The default timeout for exporting traces, as in the OpenTelemetry specification.
 const TIMEOUT_MS: u64 = 10_000;
 
-/// Connects when it is first used. Call it inside a runtime.
+/// Creates a channel to the trace collector, which connects on first use. Must be called inside a
+/// tokio runtime.
 pub(crate) fn channel(
     url: &str,
     hosts_file: &Path,

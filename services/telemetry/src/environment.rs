@@ -1,41 +1,46 @@
-//! The `OTEL_*` variables that every OpenTelemetry SDK obeys, as far as the library beneath leaves them to its caller. The others (headers,
-//! timeout, compression, sampler, limits, batches, the resource) it reads itself.
+//! Reads the standard `OTEL_*` environment variables that the OpenTelemetry library leaves to its
+//! caller. The library itself reads the others: headers, timeout, compression, sampler, limits,
+//! batching and the resource.
 
 use std::env::var;
 
 use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig, Identity};
 use rustls::RootCertStore;
 
-/// Whether and where the environment wants traces sent.
+/// Whether and where the `OTEL_*` environment variables ask for traces to be exported.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// It says nothing, or says no.
+    /// Trace export is not configured, or is turned off.
     Nowhere,
-    /// Here; none = where collectors listen by default.
+    /// Export to this endpoint, or to the default collector address if it is `None`.
     To(Option<String>),
-    /// In a way that we do not speak: which.
+    /// The variables ask for an exporter or protocol that we do not support. The string names the
+    /// setting.
     Otherwise(String),
 }
 
-/// A variable that is set; an empty one is none (the specification says so).
+/// Returns the value of an environment variable. An empty value counts as unset, as the
+/// OpenTelemetry specification requires.
 pub fn value(name: &str) -> Option<String> {
     let text = var(name).ok()?;
     let text = text.trim();
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// A variable of the exporter: the one for traces, else the one for all signals.
+/// Returns an OTLP exporter setting, from the variable for traces or else from the one for all
+/// signals.
 pub fn exporter(name: &str) -> Option<String> {
     let own = value(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"));
     own.or_else(|| value(&format!("OTEL_EXPORTER_OTLP_{name}")))
 }
 
-/// `OTEL_SDK_DISABLED`: nothing is sent, whoever wants it.
+/// Returns true if `OTEL_SDK_DISABLED` is set to true, which disables trace export regardless of
+/// any other setting.
 pub fn is_disabled() -> bool {
     value("OTEL_SDK_DISABLED").is_some_and(|text| text.eq_ignore_ascii_case("true"))
 }
 
-/// See [`Wish`].
+/// Determines from the environment variables whether and where to export traces.
 pub fn wish() -> Wish {
     let chosen = value("OTEL_TRACES_EXPORTER").map(|text| text.to_ascii_lowercase());
     let endpoint = exporter("ENDPOINT");
@@ -53,8 +58,9 @@ pub fn wish() -> Wish {
     }
 }
 
-/// For a collector over https: trusted is the authority in `…_CERTIFICATE`, else those of the system. `…_CLIENT_CERTIFICATE` and
-/// `…_CLIENT_KEY` are shown to it.
+/// Builds the TLS configuration for an https collector. It trusts the CA in `…_CERTIFICATE`, or
+/// else the system's CAs. If `…_CLIENT_CERTIFICATE` and `…_CLIENT_KEY` are set, they are used as
+/// the client's identity.
 pub fn tls() -> Result<ClientTlsConfig, String> {
     let read = |name: &str| {
         let path = exporter(name);

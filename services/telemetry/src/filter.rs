@@ -1,6 +1,7 @@
-//! Which log lines there are: `RUST_LOG`'s language, without its traps for people who type it.
+//! Parses log filters. The syntax is that of `RUST_LOG`, but common mistakes are caught.
 //!
-//! There a word that is no level is a part of the program, so that "verbose" or "warnings" would silence everything.
+//! `RUST_LOG` treats any word that is not a level as a module name, so a filter such as "verbose"
+//! or "warnings" would silence all output. Here it is an error.
 
 mod released;
 
@@ -9,12 +10,12 @@ use std::str::FromStr;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-/// Where nothing is said.
+/// The log level that applies if the filter does not set one.
 const DEFAULT: &str = "info";
-/// How the names of our own crates begin.
+/// The prefix of the names of Berth's own crates.
 const OURS: &str = "berth";
 
-/// A filter that is not understood.
+/// The error for a log filter that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "invalid log filter {filter:?}: {part:?} is neither a level (off, error, warn, info, debug, trace) nor \
@@ -25,7 +26,7 @@ pub struct FilterError {
     part: String,
 }
 
-/// What was said, else `RUST_LOG`, else "info".
+/// Builds the log filter from the given text, or else from `RUST_LOG`, or else uses "info".
 pub(crate) fn read(said: Option<&str>) -> Result<EnvFilter, FilterError> {
     let from_environment = std::env::var("RUST_LOG").ok();
     let filter = said.or(from_environment.as_deref()).unwrap_or_default();
@@ -36,9 +37,10 @@ pub(crate) fn read(said: Option<&str>) -> Result<EnvFilter, FilterError> {
     })
 }
 
-/// The same filter as the library reads it.
+/// Validates a log filter, and normalizes it into the syntax that `EnvFilter` expects.
 fn clean(filter: &str) -> Result<String, FilterError> {
-    // Spans have commas of their own: "berthd[allocate{pod=a,node=b}]=debug".
+    // Pass a filter with span fields through unchanged, because those contain commas too, as in
+    // "berthd[allocate{pod=a,node=b}]=debug".
     if filter.contains('[') {
         return Ok(filter.trim().to_owned());
     }
@@ -54,7 +56,8 @@ fn clean(filter: &str) -> Result<String, FilterError> {
             })
         })
         .collect::<Result<_, _>>()?;
-    // Where nothing is said of our own lines, as after a slip in a name, they are there as ever.
+    // If no directive covers Berth's own crates, as after a typo in a name, add the default level
+    // so that their logs are not lost.
     let is_said = |part: &Directive| {
         part.target
             .as_ref()
@@ -69,7 +72,7 @@ fn clean(filter: &str) -> Result<String, FilterError> {
         .join(","))
 }
 
-/// "debug", "berthd=debug" or "berthd".
+/// One comma-separated part of a log filter, such as "debug", "berthd=debug" or "berthd".
 struct Directive {
     target: Option<String>,
     level: LevelFilter,
@@ -85,7 +88,7 @@ impl Directive {
             None if part.starts_with(OURS) => (Some(part), "trace"),
             None => return None,
         };
-        // Programs are called berth-agent, and their lines berth_agent.
+        // Accept a program's name such as berth-agent for its log target, berth_agent.
         let target = target.map(|target| target.replace('-', "_"));
         let is_path = |name: &str| {
             let parts = name.split("::");

@@ -1,4 +1,5 @@
-//! Counters, gauges and histograms, alone or in families told apart by labels.
+//! Prometheus counters, gauges and histograms, either single or in families that are distinguished
+//! by labels.
 
 use std::sync::atomic::AtomicU64;
 
@@ -7,33 +8,35 @@ use prometheus_client::metrics::{counter, gauge, histogram};
 
 use crate::{Registry, Unit};
 
-/// From 0.1 ms to 26 s, each twice the last: an ADD from memory and one that waits for a cloud are both on the scale.
+/// The histogram buckets for latencies, which double from 0.1 ms to 26 s. That covers both an ADD
+/// served from memory and one that waits for the cloud.
 pub const LATENCY_SECONDS_BUCKETS: [f64; 19] = [
     0.0001, 0.0002, 0.0004, 0.0008, 0.0016, 0.0032, 0.0064, 0.0128, 0.0256, 0.0512, 0.1024, 0.2048,
     0.4096, 0.8192, 1.6384, 3.2768, 6.5536, 13.1072, 26.2144,
 ];
 
-/// Only grows. Its name ends in "_total" by itself. A clone is the same counter.
+/// A metric that only increases. The suffix "_total" is added to its name automatically. Clones
+/// share the same value.
 #[derive(Clone, Debug)]
 pub struct Counter(counter::Counter);
 
-/// Goes up and down. A clone is the same gauge.
+/// A metric that can go up and down. Clones share the same value.
 #[derive(Clone, Debug)]
 pub struct Gauge(gauge::Gauge<f64, AtomicU64>);
 
-/// How values are spread. A clone is the same histogram.
+/// A metric that records the distribution of values. Clones share the same data.
 #[derive(Clone, Debug)]
 pub struct Histogram(histogram::Histogram);
 
-/// Counters told apart by labels.
+/// A set of counters with the same name, distinguished by their label values.
 #[derive(Clone, Debug)]
 pub struct CounterFamily(Labelled<counter::Counter>);
 
-/// Gauges told apart by labels.
+/// A set of gauges with the same name, distinguished by their label values.
 #[derive(Clone, Debug)]
 pub struct GaugeFamily(Labelled<gauge::Gauge<f64, AtomicU64>>);
 
-/// Histograms told apart by labels.
+/// A set of histograms with the same name, distinguished by their label values.
 #[derive(Clone, Debug)]
 pub struct HistogramFamily(Labelled<histogram::Histogram, Buckets>);
 
@@ -51,28 +54,29 @@ struct Buckets(Vec<f64>);
 // === impl Registry ===
 
 impl Registry {
-    /// A new counter.
+    /// Creates and registers a counter.
     pub fn counter(&self, name: &str, help: &str) -> Counter {
         let counter = counter::Counter::default();
         self.register(name, Unit::None, help, counter.clone());
         Counter(counter)
     }
 
-    /// A new gauge.
+    /// Creates and registers a gauge.
     pub fn gauge(&self, name: &str, unit: Unit, help: &str) -> Gauge {
         let gauge = gauge::Gauge::default();
         self.register(name, unit, help, gauge.clone());
         Gauge(gauge)
     }
 
-    /// A new histogram with these upper bounds; one without a bound is added.
+    /// Creates and registers a histogram with these upper bounds. A final `+Inf` bucket is added
+    /// automatically.
     pub fn histogram(&self, name: &str, unit: Unit, help: &str, buckets: &[f64]) -> Histogram {
         let histogram = histogram::Histogram::new(buckets.iter().copied());
         self.register(name, unit, help, histogram.clone());
         Histogram(histogram)
     }
 
-    /// A new family of counters; `labels` are the labels' names.
+    /// Creates and registers a family of counters with the given label names.
     pub fn counter_family(
         &self,
         name: &str,
@@ -87,7 +91,7 @@ impl Registry {
         })
     }
 
-    /// A new family of gauges; `labels` are the labels' names.
+    /// Creates and registers a family of gauges with the given label names.
     pub fn gauge_family(
         &self,
         name: &str,
@@ -103,7 +107,8 @@ impl Registry {
         })
     }
 
-    /// A new family of histograms in seconds, for latencies; `labels` are the labels' names.
+    /// Creates and registers a family of latency histograms, measured in seconds, with the given
+    /// label names.
     pub fn latency_family(
         &self,
         name: &str,
@@ -123,12 +128,12 @@ impl Registry {
 // === impl Counter ===
 
 impl Counter {
-    /// One more.
+    /// Increments the counter by one.
     pub fn increase(&self) {
         self.0.inc();
     }
 
-    /// So many more.
+    /// Increments the counter by `amount`.
     pub fn add(&self, amount: u64) {
         self.0.inc_by(amount);
     }
@@ -141,12 +146,12 @@ impl Counter {
 // === impl Gauge ===
 
 impl Gauge {
-    /// Sets it. Exact up to 2^53.
+    /// Sets the gauge's value. Integers are exact up to 2^53.
     pub fn set(&self, value: f64) {
         self.0.set(value);
     }
 
-    /// Adds, or with a negative number takes away.
+    /// Adds `by` to the gauge's value. A negative number decreases it.
     pub fn add(&self, by: f64) {
         self.0.inc_by(by);
     }
@@ -168,8 +173,11 @@ impl Histogram {
 // === impl CounterFamily ===
 
 impl CounterFamily {
-    /// The counter of these label values, in the order of the names; missing ones are empty. Keep it where it is hot.
-    /// Values must come from a small closed set: each combination is kept for ever.
+    /// Returns the counter for these label values, which are in the order of the label names.
+    /// Missing values are empty. On a hot path, keep the returned counter instead of looking it up
+    /// again.
+    ///
+    /// The values must come from a small fixed set, because each combination is stored forever.
     pub fn with(&self, values: &[&str]) -> Counter {
         Counter(self.0.with(values))
     }
@@ -178,12 +186,13 @@ impl CounterFamily {
 // === impl GaugeFamily ===
 
 impl GaugeFamily {
-    /// As [`CounterFamily::with`].
+    /// Returns the gauge for these label values. The rules of [`CounterFamily::with`] apply.
     pub fn with(&self, values: &[&str]) -> Gauge {
         Gauge(self.0.with(values))
     }
 
-    /// Forgets all members, before they are set anew from a list in which some may be gone.
+    /// Removes all gauges from the family. Call this before setting them from a list in which some
+    /// entries may have disappeared.
     pub fn clear(&self) {
         self.0.family.clear();
     }
@@ -192,7 +201,7 @@ impl GaugeFamily {
 // === impl HistogramFamily ===
 
 impl HistogramFamily {
-    /// As [`CounterFamily::with`].
+    /// Returns the histogram for these label values. The rules of [`CounterFamily::with`] apply.
     pub fn with(&self, values: &[&str]) -> Histogram {
         Histogram(self.0.with(values))
     }

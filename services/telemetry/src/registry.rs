@@ -1,4 +1,4 @@
-//! All metrics of a program, and their text for a scrape.
+//! The registry of a program's metrics, which encodes them for a Prometheus scrape.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,39 +7,41 @@ use prometheus_client::encoding::EncodeMetric;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry;
 
-/// The `Content-Type` of [`Registry::encode`].
+/// The HTTP `Content-Type` of the text that [`Registry::encode`] returns.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Metrics register where they happen: hand a clone along. Every name gets the prefix "berth_".
+/// A program's set of metrics. Pass a clone to each component, so that it can register its own.
+/// Every metric name gets the prefix "berth_".
 #[derive(Clone)]
 pub struct Registry {
     inner: Arc<Mutex<registry::Registry>>,
 }
 
-/// Becomes the last part of the name: "berth_allocate_seconds".
+/// A metric's unit, which is appended to its name, as in "berth_allocate_seconds".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// A plain number.
+    /// A plain number, which adds no suffix to the name.
     None,
-    /// Time, always in seconds.
+    /// A duration in seconds.
     Seconds,
-    /// Sizes.
+    /// A size in bytes.
     Bytes,
-    /// 0 to 1.
+    /// A ratio from 0 to 1.
     Ratios,
 }
 
 // === impl Registry ===
 
 impl Registry {
-    /// An empty one.
+    /// Creates an empty registry.
     pub fn new() -> Self {
         let inner = registry::Registry::with_prefix("berth");
         let inner = Arc::new(Mutex::new(inner));
         Self { inner }
     }
 
-    /// The OpenMetrics text of all metrics as they stand, in the order in which they were registered.
+    /// Returns the current values of all metrics in the OpenMetrics text format, in the order in
+    /// which they were registered.
     pub fn encode(&self) -> String {
         let mut text = String::new();
         match encode(&mut text, &self.lock()) {
@@ -52,7 +54,7 @@ impl Registry {
     where
         M: EncodeMetric + fmt::Debug + Send + Sync + 'static,
     {
-        // The library ends the sentence.
+        // Remove a final full stop from the help text, because the library appends one.
         let help = help.trim_end_matches('.');
         let mut registry = self.lock();
         match unit {
@@ -66,7 +68,7 @@ impl Registry {
     }
 
     fn lock(&self) -> MutexGuard<'_, registry::Registry> {
-        // A panic while registering leaves a registry that is merely shorter.
+        // Ignore poisoning, because a panic during registration only leaves that metric out.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,5 @@
-//! Sending spans over OTLP, from a runtime of its own: a busy or blocked caller neither delays nor loses them.
+//! Exports spans over OTLP. The export has its own tokio runtime, so a busy or blocked program
+//! neither delays nor loses spans.
 
 use std::time::Duration;
 
@@ -17,17 +18,20 @@ use crate::environment::{self, Wish};
 use crate::watched::Watched;
 use crate::{Error, Options, collector};
 
-/// Long enough for a slow collector, short enough for a shutdown that somebody waits for.
+/// How long to wait at shutdown for the remaining spans to be exported. It allows for a slow
+/// collector without delaying the exit too much.
 const FINISH_WITHIN: Duration = Duration::from_secs(5);
-/// Spans kept while the collector is slow; beyond it they are dropped, and counted by the library. About 20 MB.
+/// The maximum number of spans that are queued while the collector is slow, which take about 20 MB.
+/// Further spans are dropped, and counted by the library.
 const QUEUE_SPANS: usize = 32_768;
-/// Per request; the collector's own limit is 4 MiB.
+/// The maximum number of spans in one export request. A collector accepts requests of up to 4 MiB.
 const BATCH_SPANS: usize = 2_048;
-/// What a person who looks for a fresh trace will wait.
+/// How often spans are exported, which is how long it takes for a new trace to become visible.
 const SEND_EVERY: Duration = Duration::from_secs(1);
-/// Our crates' targets begin so. Spans of the exporter's own HTTP/2 would feed on themselves.
+/// The prefix of our crates' targets. Only their spans are exported, because the exporter's own
+/// HTTP/2 spans would cause an endless loop.
 const OURS: &str = "berth";
-/// How the library calls a program that nobody named.
+/// The prefix of the service name that the OpenTelemetry library uses if none is configured.
 const UNKNOWN_SERVICE: &str = "unknown_service";
 
 #[derive(Debug)]
@@ -38,9 +42,9 @@ pub(crate) struct Exporter {
 
 #[derive(Default)]
 pub(crate) struct Started {
-    /// None = spans go nowhere.
+    /// The running exporter, or `None` if spans are not exported.
     pub(crate) exporter: Option<Exporter>,
-    /// Why not, though the environment wants them sent.
+    /// The reason why spans are not exported although the environment variables ask for it, if any.
     pub(crate) trouble: Option<String>,
 }
 
@@ -58,7 +62,8 @@ impl Started {
 // === impl Exporter ===
 
 impl Exporter {
-    /// To the endpoint that was given, else as the environment wishes. The collector need not be there yet.
+    /// Starts exporting spans to the endpoint in `options`, or else to the one in the `OTEL_*`
+    /// variables. The collector does not have to be running yet.
     pub(crate) fn start(options: &Options) -> Result<Started, Error> {
         if environment::is_disabled() {
             return Ok(Started::default());
@@ -76,7 +81,8 @@ impl Exporter {
         }
     }
 
-    /// The environment may be meant for other programs too: what is wrong with it stops none.
+    /// Starts the exporter that the `OTEL_*` variables describe. An invalid setting only disables
+    /// the export, because the variables may be meant for other programs too.
     fn wished(options: &Options) -> Started {
         let built = match environment::wish() {
             Wish::Nowhere => return Started::default(),
@@ -119,7 +125,8 @@ impl Exporter {
         let processor = BatchSpanProcessor::builder(Watched::new(connection))
             .with_batch_config(batches().build())
             .build();
-        // Who samples, and how many, `OTEL_TRACES_SAMPLER` says; else all that begin here are recorded.
+        // The library reads its sampler from `OTEL_TRACES_SAMPLER`. By default, every trace that
+        // starts in this process is recorded.
         let provider = SdkTracerProvider::builder()
             .with_span_processor(processor)
             .with_resource(resource(options))
@@ -137,7 +144,8 @@ impl Exporter {
             .with_filter(filter_fn(wanted))
     }
 
-    /// Sends what is left. The runtime goes on by itself, so this may be called on any thread.
+    /// Exports the remaining spans, and shuts the exporter down. It does not wait for its runtime
+    /// to stop, so it can be called from any thread.
     pub(crate) fn finish(self) -> Result<(), String> {
         let finished = self.provider.shutdown_with_timeout(FINISH_WITHIN);
         self.runtime.shutdown_background();
@@ -145,14 +153,15 @@ impl Exporter {
     }
 }
 
-/// Spans of every level, whatever the log lines' filter says: where nobody asked for traces, none of them is made.
-/// Of the events beside them those that log lines show by default.
+/// Returns true for the spans and events to export: our crates' spans of any level, and their
+/// events at INFO or more severe. The log filter does not apply here, and this filter is installed
+/// only if traces are exported.
 fn wanted(metadata: &Metadata<'_>) -> bool {
     let is_wanted = metadata.is_span() || *metadata.level() <= Level::INFO;
     is_wanted && metadata.target().starts_with(OURS)
 }
 
-/// Ours, where no `OTEL_BSP_*` says something else.
+/// Returns the batching settings: Berth's defaults, except where an `OTEL_BSP_*` variable is set.
 fn batches() -> BatchConfigBuilder {
     let mut batches = BatchConfigBuilder::default();
     let is_free = |name: &str| environment::value(name).is_none();
@@ -168,7 +177,8 @@ fn batches() -> BatchConfigBuilder {
     batches
 }
 
-/// `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`, and what they leave open.
+/// Builds the OpenTelemetry resource from `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`. The
+/// service's name and instance default to those in `options`.
 fn resource(options: &Options) -> Resource {
     let said = Resource::builder().build();
     let is_open = |key: &'static str| {

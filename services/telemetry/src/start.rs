@@ -1,4 +1,5 @@
-//! Starting: one call at the head of `main`, one guard that lives as long as `main`.
+//! Initializes logging and tracing. Call `init` once at the start of `main`, and keep its guard
+//! until `main` ends.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -10,61 +11,67 @@ use tracing_subscriber::{Layer, Registry, fmt};
 use crate::filter::{self, FilterError};
 use crate::spans::{Exporter, Started};
 
-/// What is said, how, and to whom.
+/// The settings for a program's logs and traces.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The program: "berthd".
+    /// The program's name, such as "berthd".
     pub service: String,
-    /// Which one of several; empty = not said.
+    /// Distinguishes this process from others of the same program in traces. May be empty.
     pub instance: String,
-    /// `RUST_LOG`'s language: "info,berthd=debug". None = `RUST_LOG` if that is set, else "info".
+    /// The log filter in `RUST_LOG` syntax, such as "info,berthd=debug". If `None`, `RUST_LOG` is
+    /// used if it is set, and otherwise "info".
     pub filter: Option<String>,
-    /// How lines look on stderr.
+    /// The format of the log lines on stderr.
     pub format: Format,
-    /// Where spans go over OTLP/gRPC: "http://127.0.0.1:4317", or https; "" = nowhere. None = as the `OTEL_*` variables say, nowhere without them.
+    /// The OTLP/gRPC endpoint to export spans to, such as "http://127.0.0.1:4317" or an https URL.
+    /// An empty string disables the export. If `None`, the `OTEL_*` variables decide, and the
+    /// export is off without them.
     pub otlp_endpoint: Option<String>,
-    /// A file like /etc/hosts that may list the collector. It is read again for each connection.
+    /// A file in /etc/hosts format that may give the trace collector's address. It is reread for
+    /// each connection.
     pub hosts_file: Option<PathBuf>,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
-    /// For people; coloured on a terminal.
+    /// Human-readable text, which is coloured on a terminal.
     #[default]
     Human,
     /// One JSON object per line.
     Json,
 }
 
-/// Keeps spans flowing. Dropping it sends what is left, for a few seconds at most.
+/// Keeps the export of spans running. Dropping it exports the remaining spans, which takes at most
+/// a few seconds.
 #[derive(Debug)]
 #[must_use = "dropping the guard ends the sending of spans"]
 pub struct Guard {
     exporter: Option<Exporter>,
 }
 
-/// Why it could not start.
+/// The reason why logging and tracing could not be initialized.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The filter is not in `RUST_LOG`'s language.
+    /// The log filter is not valid `RUST_LOG` syntax.
     #[error(transparent)]
     Filter(#[from] FilterError),
-    /// Spans cannot be sent to this endpoint.
+    /// The exporter for this trace endpoint could not be created.
     #[error(
         "cannot export traces to {endpoint:?} (expected an OTLP/gRPC endpoint such as \"http://127.0.0.1:4317\")"
     )]
     Endpoint {
-        /// As given.
+        /// The endpoint as it was configured.
         endpoint: String,
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// `init` ran before.
+    /// `init` was already called in this process.
     #[error("logging was initialized twice; this is a bug, please report it")]
     Twice(#[from] SetGlobalDefaultError),
 }
 
-/// Starts log lines on stderr and, with an endpoint, the sending of spans. Once per process.
+/// Starts logging to stderr, and exporting spans if an endpoint is configured. Call it only once
+/// per process.
 pub fn init(options: Options) -> Result<Guard, Error> {
     let filter = filter::read(options.filter.as_deref())?;
     let Started { exporter, trouble } = Exporter::start(&options)?;
@@ -72,7 +79,8 @@ pub fn init(options: Options) -> Result<Guard, Error> {
     let subscriber = Registry::default()
         .with(spans)
         .with(lines(options.format).with_filter(filter));
-    // Not `try_init`: it wants to be the `log` crate's logger too, and in berthd that one listens to sled.
+    // Do not use `try_init`, because it also installs a logger for the `log` crate. berthd installs
+    // its own, to receive sled's messages.
     set_global_default(subscriber)?;
     if let Some(reason) = trouble {
         tracing::warn!(
@@ -87,7 +95,8 @@ fn lines<S>(format: Format) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: tracing::Subscriber + for<'span> tracing_subscriber::registry::LookupSpan<'span>,
 {
-    // Who reads stderr may go away, as a restarted journal does: it cannot be told of that.
+    // Do not report errors in writing a log line. They occur when stderr's reader has gone, as when
+    // journald restarts, so the report could not be written either.
     let layer = { fmt::layer().with_writer(std::io::stderr) }.log_internal_errors(false);
     match format {
         Format::Human => Box::new(layer.with_ansi(std::io::stderr().is_terminal())),
@@ -98,7 +107,8 @@ where
 // === impl Options ===
 
 impl Options {
-    /// Lines for people on stderr, no spans.
+    /// Returns the default options, which log human-readable lines to stderr. Spans are exported
+    /// only if the `OTEL_*` variables ask for it.
     pub fn new(service: &str) -> Self {
         Self {
             service: service.to_owned(),

@@ -1,23 +1,25 @@
-//! The trace that a call belongs to, as it crosses the wire: W3C Trace Context, "traceparent".
+//! Reads and writes the W3C Trace Context header "traceparent", which carries a call's trace from
+//! one process to the next.
 
 use opentelemetry::Context;
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState};
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-/// A span of another process.
+/// A span in another process, which becomes the parent of a local span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpanParent {
-    /// Never all zeros.
+    /// The ID of the trace. Never all zeros.
     pub trace_id: [u8; 16],
-    /// Never all zeros.
+    /// The ID of the remote span. Never all zeros.
     pub span_id: [u8; 8],
-    /// Whether the caller records the trace.
+    /// True if the caller is recording this trace.
     pub sampled: bool,
 }
 
-/// Reads a `traceparent` ("00-<32 hex>-<16 hex>-<2 hex>"). None for what the W3C recommendation (§3.2) tells us to ignore:
-/// wrong lengths, upper case, zero ids, version ff. Of a newer version the known part is read.
+/// Parses a `traceparent` header ("00-<32 hex>-<16 hex>-<2 hex>"). Returns `None` for values that
+/// the W3C recommendation (§3.2) says to ignore: wrong lengths, upper case, zero IDs, or version
+/// ff. For a newer version, only the known fields are read.
 pub fn remote_parent(traceparent: &str) -> Option<SpanParent> {
     let mut parts = traceparent.trim().split('-');
     let version = hex::<1>(parts.next()?)?[0];
@@ -33,7 +35,8 @@ pub fn remote_parent(traceparent: &str) -> Option<SpanParent> {
     })
 }
 
-/// What to send along with a call made inside the current span. None outside any recorded span.
+/// Returns the `traceparent` header to send with a call from the current span, or `None` if there
+/// is no such span.
 pub fn traceparent_of_current_span() -> Option<String> {
     let span = current()?;
     Some(format!(
@@ -50,7 +53,7 @@ fn current() -> Option<SpanContext> {
     span.is_valid().then_some(span)
 }
 
-/// Lower-case hex of exactly `N` bytes.
+/// Decodes lower-case hexadecimal text of exactly `N` bytes.
 fn hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     let digits = text.as_bytes();
     let lower = |digit: &u8| matches!(digit, b'0'..=b'9' | b'a'..=b'f');
@@ -67,7 +70,8 @@ fn hex<const N: usize>(text: &str) -> Option<[u8; N]> {
 // === impl SpanParent ===
 
 impl SpanParent {
-    /// Makes `span` a child of this one. Before the span is entered; without the sending of spans it does nothing.
+    /// Makes `span` a child of this remote span. Call it before `span` is entered. It does nothing
+    /// if spans are not exported.
     pub fn adopt(&self, span: &Span) {
         let flags = TraceFlags::default().with_sampled(self.sampled);
         let (trace_id, span_id) = (

@@ -1,4 +1,5 @@
-//! The way to the collector, watched: that spans do not arrive is said once, and so is that they do again.
+//! Wraps the span exporter to log once when exports start failing, and once when they succeed
+//! again.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

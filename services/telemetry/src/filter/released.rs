@@ -1,6 +1,8 @@
-//! Keeps filters working that name modules as earlier releases had them.
+//! Keeps old log filters working after modules have moved, by translating the module paths of
+//! earlier releases.
 
-/// Pairs of a released module and its place today. Only modules that log are listed.
+/// Pairs of a module path in an earlier release and its current path. Only modules that write logs
+/// are listed.
 #[rustfmt::skip]
 const MOVED: &[(&str, &str)] = &[
     ("berthd::backup", "berthd_replica::backup"),
@@ -58,14 +60,16 @@ const MOVED: &[(&str, &str)] = &[
     ("berth_datapath::speakers", "berth_datapath::features::speakers"),
 ];
 
-/// Adds a directive with today's name for each one that has a released name.
+/// Extends a log filter: for each directive that uses an old module path, adds one with the current
+/// path.
 pub(super) fn translate(filter: &str) -> String {
     let mut released: Vec<(&str, &str)> = directives(filter)
         .map(str::trim)
         .map(|rest| rest.split_at(rest.find(['[', '=']).unwrap_or(rest.len())))
         .filter(|(module, _)| module.contains("::"))
         .collect();
-    // Of two directives for one module the later one counts, so the more specific one must come last.
+    // Sort the more specific paths last, because the later of two directives for the same module
+    // wins.
     released.sort_by_key(|(module, _)| module.len());
     let mut all = vec![filter.to_owned()];
     for (module, rest) in released {
@@ -79,7 +83,8 @@ pub(super) fn translate(filter: &str) -> String {
     all.join(",")
 }
 
-/// Commas between brackets separate a span's fields.
+/// Splits a log filter into its directives. Commas inside brackets separate a span's fields, and do
+/// not split it.
 fn directives(filter: &str) -> impl Iterator<Item = &str> {
     let mut in_span = false;
     filter.split(move |letter| {
