@@ -10,11 +10,11 @@ use berth_proto::v1::{AttachmentKey, LiveSandbox, PodIdentity};
 use crate::pods::attachments::Attachments;
 use crate::pods::record::{Allocation, Key};
 
-/// The generation that is reported for a sandbox that should lose to any other allocation of its
-/// address. See recovery.proto.
+/// The generation to report for a sandbox that the servers had stopped listing, but that still has
+/// its interface. See recovery.proto.
 const OLDEST: u64 = 1;
-/// The generation that is reported for a sandbox that should win over any other allocation of its
-/// address.
+/// The generation to report if the agent served the ADD by itself, or has lost the sandbox's
+/// record.
 const NEWEST: u64 = u64::MAX;
 
 /// What the agent found by inspecting the node, in addition to its own records.
