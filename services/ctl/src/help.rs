@@ -1,8 +1,10 @@
-//! The first page of the help, with the commands grouped by task. clap itself has only one list of commands.
+//! Builds the top-level help page, which groups the commands by task. clap itself can only show a
+//! single flat list of commands.
 
 use clap::Command;
 
-/// Commands that are easily confused stand next to each other.
+/// The title and the commands of each group in the help. Commands that are easily confused are
+/// listed next to each other.
 const GROUPS: &[(&str, &str)] = &[
     (
         "See what is wrong",
@@ -29,7 +31,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Set up access", "login identity context completion"),
 ];
 
-/// Each group's title and commands.
+/// Returns the title and the subcommands of each group in the help.
 pub fn groups(root: &Command) -> impl Iterator<Item = (&'static str, Vec<&Command>)> {
     GROUPS.iter().map(|(title, names)| {
         let commands = names
@@ -39,7 +41,7 @@ pub fn groups(root: &Command) -> impl Iterator<Item = (&'static str, Vec<&Comman
     })
 }
 
-/// Replaces the list of commands in the help.
+/// Replaces the flat list of commands in the help of `root` with the grouped list.
 pub fn grouped(root: Command) -> Command {
     let header = *root.get_styles().get_header();
     let literal = *root.get_styles().get_literal();

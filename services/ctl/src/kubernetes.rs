@@ -1,4 +1,5 @@
-//! Access to Kubernetes. All of it goes through `kubectl`, which has the user's kubeconfig and login plugins.
+//! Access to Kubernetes. Everything goes through `kubectl`, so that the user's kubeconfig and login
+//! plugins are used.
 
 pub mod drift_warning;
 pub mod json;

@@ -1,4 +1,5 @@
-//! An answer, and its formats.
+//! Defines the output formats, and the `Document` trait that the result of every command
+//! implements.
 
 pub mod listing;
 pub mod pager;
@@ -14,7 +15,7 @@ use serde_json::Value;
 use crate::error::Error;
 use crate::output::listing::{Listing, Rows};
 
-/// How an answer is printed.
+/// The format in which a command's result is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
     /// Human-readable tables and text; the layout may change between releases.
@@ -33,13 +34,14 @@ pub enum Format {
 }
 
 impl Format {
-    /// Whether it is a document with fields, rather than rows.
+    /// Returns true for the structured formats, JSON and YAML, as opposed to those made of rows.
     pub fn is_data(self) -> bool {
         matches!(self, Self::Json | Self::Yaml)
     }
 }
 
-/// What has a JSON document; the names are a promise.
+/// A value that can be converted to JSON. The field names are a stable interface for scripts, and
+/// must not change.
 pub trait Json {
     fn json(&self) -> Result<Value, serde_json::Error>;
 }
@@ -50,54 +52,59 @@ impl<T: Serialize> Json for T {
     }
 }
 
-/// What a command answers.
+/// The result of a command, which can be printed in every output format.
 pub trait Document: Json {
     fn text(&self) -> String;
-    /// Its items, if it is a list.
+    /// Returns the result's table rows if it is a list, and `None` otherwise.
     fn listed(&self) -> Option<Rows> {
         None
     }
-    /// How many of the list's columns the plain table has; none = all.
+    /// Returns how many of the list's columns the default table shows, or `None` for all of them.
     fn table_columns(&self) -> Option<usize> {
         None
     }
-    /// The columns and fields that a format prints, if they are fixed. Filters still know all of them.
+    /// Returns the exact columns to print in the given format, or `None` to use the defaults.
+    /// Filters can still use the other columns.
     fn fixed_columns(&self, _: Format) -> Option<Vec<&'static str>> {
         None
     }
-    /// Why it may be empty, a sentence each. They go to stderr.
+    /// Returns hints that explain why the result may be empty. They are printed to stderr.
     fn hints(&self) -> &[String] {
         &[]
     }
-    /// What it lacks and how to get that, a sentence each. They go to stderr, and into JSON and YAML as `left_out`.
+    /// Returns notes about what is missing from the result and how to get it. They are printed to
+    /// stderr, and included in JSON and YAML as `left_out`.
     fn left_out(&self) -> Vec<String> {
         Vec::new()
     }
-    /// Whether the command has printed it already, because it was too long to keep.
+    /// Returns true if the command has already printed this result, because it was too long to keep
+    /// in memory.
     fn is_printed(&self) -> bool {
         false
     }
-    /// Whether it is one of several that are printed one after the other: JSON is one line then.
+    /// Returns true if this is one of a series of results that are printed in succession. Its JSON
+    /// is then printed on a single line.
     fn is_one_of_many(&self) -> bool {
         false
     }
-    /// Whether the exit status is success.
+    /// Returns true if the command should exit with a success status.
     fn holds(&self) -> bool {
         true
     }
 }
 
-/// Prints the document. False: whoever read has gone away (`| head`), which is no error, but the end of what goes on by itself.
+/// Prints `document`. Returns false if stdout was closed, for example by `| head`. That is not an
+/// error, but a command that prints continuously should then stop.
 pub fn print(document: &dyn Document, format: Format) -> Result<bool, Error> {
     Listing::default().render(document, format)?.print()
 }
 
-/// The document as it will be printed.
+/// Returns the text that would be printed for `document` in `format`.
 pub fn render(document: &dyn Document, format: Format) -> Result<String, Error> {
     Ok(Listing::default().render(document, format)?.text)
 }
 
-/// Says on stderr what an answer lacks.
+/// Prints notes about what is missing from a result to stderr.
 pub fn note_left_out(sentences: &[String]) {
     for sentence in sentences {
         output::note(&format!("berthctl: {sentence}"));

@@ -1,4 +1,5 @@
-//! Warns before a change that the operator will undo, because a Kubernetes object or a Helm value declares the setting.
+//! Warns before a change that the operator will undo, because a Kubernetes object or a Helm value
+//! declares the same setting.
 
 use berth_conventions::annotations::PAUSED;
 use berth_conventions::output::note;
@@ -10,7 +11,8 @@ use crate::connection::Connection;
 use crate::kubernetes::json::items;
 use crate::kubernetes::kubectl::Kubectl;
 
-/// (the command, the kind of object that may declare what it changes)
+/// Pairs each command that changes a setting with the kind of Kubernetes object that may declare
+/// that setting.
 const CHANGES: &[(&str, &str)] = &[
     ("vswitch set", "VSwitch"),
     ("vswitch delete", "VSwitch"),
@@ -29,7 +31,8 @@ const CHANGES: &[(&str, &str)] = &[
     ("quota delete", "IPQuota"),
 ];
 
-/// (an option of `vswitch set`, the object's field). The operator leaves alone what a VSwitch leaves out.
+/// Pairs each option of `vswitch set` with the corresponding field of the VSwitch object. The
+/// operator only undoes changes to fields that the object sets.
 const VSWITCH_FIELDS: &[(&str, &str)] = &[
     ("cidr", "cidr"),
     ("gateway", "gateway"),
@@ -48,14 +51,16 @@ const VSWITCH_FIELDS: &[(&str, &str)] = &[
     ("routers", "routers"),
 ];
 
-/// A command that changes what an object may declare.
+/// A berthctl command that changes a setting which a Kubernetes object may declare.
 struct Change<'a> {
     command: String,
     kind: &'static str,
     options: &'a ArgMatches,
 }
 
-/// Says so on stderr. It asks Kubernetes only if the connection came from there: otherwise kubectl may mean another cluster.
+/// Prints a warning to stderr if the operator will undo this command's change. Kubernetes is only
+/// checked if the connection was set up through it, because kubectl might otherwise point at a
+/// different cluster.
 pub fn warn(matches: &ArgMatches, connection: &Connection) {
     let by_login = connection.to_context().is_encrypted() && connection.tls_ca.is_none();
     let by_kubernetes = by_login || !connection.tunnels.is_empty();
@@ -99,7 +104,8 @@ impl<'a> Change<'a> {
             && self.options.value_source(option) == Some(ValueSource::CommandLine)
     }
 
-    /// None if this object does not undo the change.
+    /// Returns the warning if the operator will undo the change because of `object`, and `None`
+    /// otherwise.
     fn warning(&self, object: &Value) -> Option<String> {
         let (kind, metadata) = (self.kind, &object["metadata"]);
         let paused = metadata["annotations"][PAUSED].as_str();
@@ -140,7 +146,8 @@ impl<'a> Change<'a> {
         ))
     }
 
-    /// Whether the command names the row that the operator makes of this object.
+    /// Returns true if the command refers to the vSwitch, claim or other ledger entry that the
+    /// operator creates from `object`.
     fn is_about(&self, object: &Value) -> bool {
         let text = |value: &'_ Value| value.as_str().unwrap_or_default().to_owned();
         let (name, namespace) = (
@@ -176,7 +183,7 @@ impl<'a> Change<'a> {
             .flatten()
             .into_iter()
             .flatten();
-        // A cluster's name may come first.
+        // Also match by suffix, because the name on the command line may start with a cluster name.
         named
             .filter_map(|named| named.to_str())
             .any(|named| named == row || named.ends_with(&format!("/{row}")))

@@ -1,4 +1,5 @@
-//! Reads objects that stay untyped, because parts of them are copied into new objects. An absent field reads as empty.
+//! Helpers for reading Kubernetes objects as untyped JSON. They stay untyped because parts of them
+//! are copied into new objects. A missing field is treated as empty.
 
 use std::net::IpAddr;
 
@@ -20,7 +21,8 @@ pub fn name(object: &Value) -> &str {
     text(&object["metadata"]["name"])
 }
 
-/// The status of an object's condition: "True", "False" or "Unknown".
+/// Returns the status of the object's condition `kind`: "True", "False" or "Unknown". Returns an
+/// empty string if there is no such condition.
 pub fn condition<'a>(object: &'a Value, kind: &str) -> &'a str {
     let found = items(&object["status"]["conditions"]).find(|one| one["type"] == kind);
     found.map_or("", |one| text(&one["status"]))

@@ -1,4 +1,4 @@
-//! Runs `kubectl`.
+//! Runs `kubectl` as a child process and captures its output.
 
 use std::io::Write;
 use std::process::{Child, Command, Output, Stdio};
@@ -18,17 +18,18 @@ pub struct Kubectl {
 // === impl Kubectl ===
 
 impl Kubectl {
-    /// Without a context, kubectl uses its current one.
+    /// Creates a runner for the given kubectl context, or for kubectl's current context if
+    /// `context` is `None`.
     pub fn new(context: Option<String>) -> Self {
         Self { context }
     }
 
-    /// Returns its stdout. An error carries its stderr.
+    /// Runs kubectl and returns its stdout. If it fails, the error contains its stderr.
     pub fn run(&self, arguments: &[&str]) -> Result<Vec<u8>, Error> {
         self.feed(arguments, b"")
     }
 
-    /// The same as JSON.
+    /// Runs kubectl with `--output json`, and parses its output.
     pub fn json(&self, arguments: &[&str]) -> Result<Value, Error> {
         let said = self.run(&[arguments, &["--output", "json"]].concat())?;
         serde_json::from_slice(&said).map_err(|error| {
@@ -40,7 +41,8 @@ impl Kubectl {
         })
     }
 
-    /// The objects of a kind that have this name, in one namespace or in all.
+    /// Returns the objects with this kind and name in `namespace`, or in all namespaces if that is
+    /// `None`.
     pub fn find(
         &self,
         kind: &str,
@@ -55,7 +57,7 @@ impl Kubectl {
         Ok(items(&found["items"]).cloned().collect())
     }
 
-    /// The user that Kubernetes authenticates us as.
+    /// Returns the user name under which Kubernetes authenticates us.
     pub fn username(&self) -> Result<String, Error> {
         let review = self.json(&["auth", "whoami"])?;
         Ok(text(&review["status"]["userInfo"]["username"]).to_owned())
@@ -67,14 +69,15 @@ impl Kubectl {
         Ok(())
     }
 
-    /// Creates or changes an object; `options` are kubectl's.
+    /// Creates or updates `object` with a server-side apply. `options` are additional kubectl
+    /// arguments.
     pub fn apply(&self, object: &Value, options: &[&str]) -> Result<(), Error> {
         let arguments = [&["apply", "--server-side", "--filename", "-"], options].concat();
         self.feed(&arguments, object.to_string().as_bytes())?;
         Ok(())
     }
 
-    /// Starts it with all three streams piped.
+    /// Spawns kubectl with stdin, stdout and stderr piped.
     pub fn start(&self, arguments: &[&str]) -> Result<Child, Error> {
         let mut command = Command::new(PROGRAM);
         if let Some(context) = &self.context {
@@ -99,11 +102,12 @@ impl Kubectl {
         }
     }
 
-    /// All that it prints, whatever its exit status.
+    /// Runs kubectl with `input` on stdin, and returns its exit status and output even if it fails.
     pub fn output(&self, arguments: &[&str], input: &[u8]) -> Result<Output, Error> {
         let mut child = self.start(arguments)?;
         if let Some(mut stdin) = child.stdin.take() {
-            // If kubectl exits early, its stderr has the cause.
+            // Ignore write errors. They mean that kubectl has exited early, and its stderr then
+            // explains why.
             let _ = stdin.write_all(input);
         }
         let output = child.wait_with_output();
@@ -111,7 +115,8 @@ impl Kubectl {
     }
 }
 
-/// The first words are enough to know which.
+/// Builds the error for a failed kubectl command. It includes only the first two arguments, which
+/// are enough to identify the command.
 fn refused(arguments: &[&str], reason: &str) -> Error {
     let command: Vec<&str> = arguments.iter().take(2).copied().collect();
     Error::Kubectl {

@@ -1,4 +1,4 @@
-//! The cluster's Linux nodes.
+//! Lists the Kubernetes nodes that can run Berth, which excludes virtual and Windows nodes.
 
 use std::net::IpAddr;
 
@@ -15,16 +15,17 @@ const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Node {
     pub name: String,
-    /// Its internal addresses.
+    /// The node's internal IP addresses.
     pub addresses: Vec<IpAddr>,
     pub zone: String,
     pub hostname: String,
     pub is_ready: bool,
-    /// Its kubelet reports. Pods on the host network run there even if it is not ready.
+    /// True if the node's kubelet is reporting to Kubernetes. Host-network pods can then run there
+    /// even if the node is not Ready.
     pub is_reachable: bool,
     pub is_cordoned: bool,
     pub is_control_plane: bool,
-    /// Cordoned nodes have a taint too.
+    /// True if the node has any taint. This includes cordoned nodes.
     pub is_tainted: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Lists Kubernetes objects through kubectl, and reads which addresses a pod has.
+//! Lists Kubernetes objects through kubectl, and extracts a pod's interfaces and addresses.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,11 +12,13 @@ use serde::de::DeserializeOwned;
 use crate::error::Error;
 use crate::kubernetes::kubectl::Kubectl;
 
+/// The number of objects to request per page from the Kubernetes API.
 const PAGE_SIZE: u32 = 2_500;
-/// The uid that the node knows a static pod by.
+/// The annotation of a mirror pod that contains the UID under which the node knows the
+/// corresponding static pod.
 const MIRROR: &str = "kubernetes.io/config.mirror";
 
-/// Only what imports read of any object.
+/// A Kubernetes object, reduced to the fields that the imports need.
 #[derive(Debug, Default, Deserialize)]
 pub struct Object<Spec> {
     pub metadata: Metadata,
@@ -33,7 +35,7 @@ pub struct Metadata {
     pub resource_version: String,
     pub annotations: BTreeMap<String, String>,
     deletion_timestamp: Option<String>,
-    /// Of a list.
+    /// In the metadata of a list, the token for fetching the next page.
     #[serde(rename = "continue")]
     next_page: String,
 }
@@ -80,16 +82,18 @@ struct NetworkStatus {
     ips: Vec<String>,
 }
 
-/// One interface of a pod.
+/// One network interface of a pod, with its addresses.
 #[derive(Debug)]
 pub struct Interface {
-    /// Its definition, as "NAMESPACE/NAME"; empty = only the pod's status has it.
+    /// The interface's NetworkAttachmentDefinition, as "NAMESPACE/NAME". Empty if the interface is
+    /// known only from the pod's status.
     pub network: String,
     pub name: String,
     pub addresses: Vec<IpAddr>,
 }
 
-/// All objects under an API path; none = Kubernetes has no such kind. `--raw` is several times faster than `--output json`.
+/// Lists all objects under an API `path`. Returns `None` if Kubernetes has no such resource type.
+/// It uses `kubectl get --raw`, which is several times faster than `--output json`.
 pub fn list<T: DeserializeOwned>(kubectl: &Kubectl, path: &str) -> Result<Option<Vec<T>>, Error> {
     let (mut items, mut next_page) = (Vec::new(), String::new());
     loop {
@@ -112,7 +116,8 @@ pub fn list<T: DeserializeOwned>(kubectl: &Kubectl, path: &str) -> Result<Option
     }
 }
 
-/// Those that may have addresses of their own: on a node, off its network, and not finished.
+/// Lists the pods that may have their own addresses: those that are scheduled, have not finished,
+/// and do not use the host network.
 pub fn pods(kubectl: &Kubectl) -> Result<Vec<Pod>, Error> {
     let mut pods: Vec<Pod> = list(kubectl, "/api/v1/pods")?.unwrap_or_default();
     pods.retain(|pod| {
@@ -123,14 +128,14 @@ pub fn pods(kubectl: &Kubectl) -> Result<Vec<Pod>, Error> {
 }
 
 impl Metadata {
-    /// "NAMESPACE/NAME"
+    /// Returns the object's name in the form "NAMESPACE/NAME".
     pub fn path(&self) -> String {
         format!("{}/{}", self.namespace, self.name)
     }
 }
 
 impl Pod {
-    /// "NAMESPACE/NAME"
+    /// Returns the pod's name in the form "NAMESPACE/NAME".
     pub fn path(&self) -> String {
         self.metadata.path()
     }
@@ -158,7 +163,8 @@ impl Pod {
         }
     }
 
-    /// By Multus' annotation, and by the pod's status for what that lacks. An error if the annotation cannot be read.
+    /// Returns the pod's interfaces from its Multus annotation. Any further addresses in the pod's
+    /// status are attributed to `eth0`. Fails if the annotation cannot be parsed.
     pub fn interfaces(&self) -> Result<Vec<Interface>, String> {
         let annotation = NETWORK_STATUS
             .iter()
@@ -206,7 +212,8 @@ impl Pod {
     }
 }
 
-/// IPv4 first.
+/// Parses the addresses, skips invalid ones, and returns them sorted with IPv4 first and without
+/// duplicates.
 fn addresses<'a>(texts: impl IntoIterator<Item = &'a String>) -> Vec<IpAddr> {
     let mut addresses: Vec<IpAddr> = texts
         .into_iter()

@@ -1,4 +1,5 @@
-//! `kubectl berth`: this program under the name `kubectl-berth`, anywhere in the PATH. It finds the servers through Kubernetes.
+//! Supports running berthctl as the kubectl plugin `kubectl berth`, when it is installed in the
+//! PATH as `kubectl-berth`. In that mode, it finds the servers through Kubernetes.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -12,10 +13,10 @@ use crate::error::Error;
 use crate::kubernetes::port_forward::PortForwards;
 
 const FILE: &str = "kubectl-berth";
-/// As people call it.
+/// The plugin's name as users type it, which is shown in the help.
 const NAME: &str = "kubectl berth";
 
-/// Commands that call no server.
+/// The commands that do not call a Berth server, and so need no port-forward.
 const OFFLINE_COMMANDS: &[(&str, &str)] = &[
     ("cloud", "preflight"),
     ("cloud", "verify"),
@@ -26,13 +27,14 @@ const OFFLINE_COMMANDS: &[(&str, &str)] = &[
     ("snapshot", "restore"),
 ];
 
-/// Whether kubectl runs it, by the name of its file.
+/// Returns true if this program runs as a kubectl plugin, which is detected from the name of its
+/// executable.
 pub fn is_plugin() -> bool {
     let said = std::env::args_os().next().unwrap_or_default();
     Path::new(&said).file_name() == Some(OsStr::new(FILE))
 }
 
-/// The command under the name that people typed.
+/// Sets the program name in the help to `kubectl berth` when running as a plugin.
 pub fn named(command: Command) -> Command {
     if is_plugin() {
         command.bin_name(NAME)
@@ -41,7 +43,8 @@ pub fn named(command: Command) -> Command {
     }
 }
 
-/// As a plugin, forwards ports to the servers, unless endpoints are given. Dropping the value closes them.
+/// When running as a kubectl plugin without explicit endpoints, opens port-forwards to the servers
+/// and points `connection` at them. Dropping the returned value closes them.
 pub fn connect(
     matches: &ArgMatches,
     connection: &mut Connection,
@@ -55,7 +58,7 @@ pub fn connect(
     Ok(Some(forwards))
 }
 
-/// Whether a server is asked, and nobody said which.
+/// Returns true if the command calls a server, and the user has not specified any endpoint.
 pub(super) fn needs_port_forward(matches: &ArgMatches) -> bool {
     let (noun, verbs) = matches.subcommand().unzip();
     let verb = verbs.and_then(ArgMatches::subcommand_name);

@@ -1,4 +1,5 @@
-//! `kubectl port-forward` to each server, for machines that do not reach the cluster's network.
+//! Opens a `kubectl port-forward` to each server, for machines that cannot reach the cluster's
+//! network directly.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -11,30 +12,34 @@ use crate::error::Error;
 use crate::kubernetes::json::items;
 use crate::kubernetes::kubectl::Kubectl;
 
-/// The servers' port for clients.
+/// The port on which the servers accept clients.
 const PORT: &str = ":7400";
-/// A server whose node does not answer must not hold up the others.
+/// How long to wait for the remaining port-forwards once the first one is open. This keeps a server
+/// on an unresponsive node from delaying the command.
 const OPEN_WITHIN: Duration = Duration::from_secs(5);
-/// On a busy machine, even the first tunnel can take longer than that.
+/// How long to wait for the first port-forward to open. This is longer, because even the first one
+/// can be slow on a busy machine.
 const FIRST_OPEN_WITHIN: Duration = Duration::from_secs(30);
 
-/// Open for as long as the value lives.
+/// The running `kubectl port-forward` processes for the servers. They are stopped when this value
+/// is dropped.
 #[derive(Debug)]
 pub struct PortForwards {
     processes: Vec<Child>,
-    /// Each server's endpoint in the cluster, and the one on this machine.
+    /// Maps each server's endpoint inside the cluster to the local endpoint that forwards to it.
     pub tunnels: BTreeMap<String, String>,
 }
 
 // === impl PortForwards ===
 
 impl PortForwards {
-    /// To every server, because only one of them leads.
+    /// Opens a port-forward to every server in `namespace`, using kubectl's current context. All
+    /// servers are needed, because any of them may be the leader.
     pub fn open(namespace: &str) -> Result<Self, Error> {
         Self::through(&Kubectl::new(None), namespace)
     }
 
-    /// The same in any of kubectl's contexts.
+    /// Opens a port-forward to every server in `namespace`, using the context of `kubectl`.
     pub(crate) fn through(kubectl: &Kubectl, namespace: &str) -> Result<Self, Error> {
         let servers = servers(kubectl, namespace)?;
         let mut forwards = Self {
@@ -51,14 +56,16 @@ impl PortForwards {
             let (tell, endpoint) = (tell.clone(), endpoint.clone());
             thread::spawn(move || {
                 let lines = BufReader::new(said?).lines();
-                // "Forwarding from 127.0.0.1:41234 -> 7400"
+                // Read the local port from kubectl's output, which looks like "Forwarding from
+                // 127.0.0.1:41234 -> 7400".
                 for line in lines.map_while(Result::ok) {
                     if let Some(port) = port(&line) {
                         let here = format!("https://127.0.0.1:{port}");
                         tell.send((endpoint.clone(), Some(here))).ok()?;
                     }
                 }
-                // On a small cluster some servers do not run, and must not be waited for.
+                // Report that kubectl has exited, so that the caller stops waiting for this server.
+                // On a small cluster, some servers may not be running.
                 tell.send((endpoint, None)).ok()
             });
         }
@@ -91,7 +98,7 @@ impl PortForwards {
 impl Drop for PortForwards {
     fn drop(&mut self) {
         for process in &mut self.processes {
-            // It may have ended by itself.
+            // Ignore errors, because the process may have exited already.
             drop(process.kill());
             drop(process.wait());
         }
@@ -103,7 +110,8 @@ fn port(line: &str) -> Option<&str> {
     rest.split(' ').next()
 }
 
-/// Each server's Service, berth-0 and so on, and its endpoint in the cluster.
+/// Returns the name of each server's Service (`berth-0` and so on), with its endpoint inside the
+/// cluster.
 pub fn servers(kubectl: &Kubectl, namespace: &str) -> Result<Vec<(String, String)>, Error> {
     let found = kubectl.json(&["get", "services", "--namespace", namespace])?;
     let services = items(&found["items"]);

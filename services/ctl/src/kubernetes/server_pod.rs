@@ -1,7 +1,9 @@
-//! `kubectl berth check` without a login, which would need the operator: it runs in a server's pod, by `kubectl exec`.
+//! Runs `kubectl berth check` inside a server's pod with `kubectl exec`. This is the fallback if
+//! the user has no working login, since logging in requires the operator.
 //!
-//! Kubernetes decides who may do that, and can audit it. The server's own certificate may only read, and its key stays in the pod.
-//! Signing a certificate here would instead bring the authority's key to the caller's machine.
+//! Kubernetes controls who may exec into the pod, and can audit it. The server's own certificate is
+//! read-only, and its key stays in the pod. The alternative, signing a certificate locally, would
+//! copy the CA's key to the user's machine.
 
 use berth_client::Error as CallError;
 use berth_context::Files;
@@ -16,15 +18,17 @@ use super::plugin;
 use crate::error::Error;
 
 const SERVERS: &str = "--selector=app.kubernetes.io/name=berth,app.kubernetes.io/component=server";
-/// What kubectl adds when the command ran and failed.
+/// The message that `kubectl exec` prints to stderr if the remote command ran but failed.
 const EXITED: &str = "command terminated with exit code";
 
-/// Whether this is a plain `kubectl berth check` that has failed for lack of a working login.
+/// Returns true if the command is a plain `kubectl berth check` that failed for lack of a working
+/// login, so that it can be retried inside a server's pod.
 pub fn can_help(matches: &ArgMatches, error: &Error) -> bool {
     let Some(("check", check)) = matches.subcommand() else {
         return false;
     };
-    // A watch would outlive its caller in the pod.
+    // Do not use the fallback with these options. For example, `--watch` would keep running in the
+    // pod after the user had stopped kubectl.
     let needs_login = ["repair", "watch", "context", "tls_ca", "tls_cert"]
         .iter()
         .any(|id| check.value_source(id) > Some(ValueSource::DefaultValue));
@@ -46,7 +50,8 @@ pub fn can_help(matches: &ArgMatches, error: &Error) -> bool {
         && plugin::needs_port_forward(matches)
 }
 
-/// Runs this command line in the first server that Kubernetes reaches, and prints its answer. Whether the check passes.
+/// Runs the current command line in the first server pod that Kubernetes can reach, and prints its
+/// output. Returns true if the check passed.
 pub fn check(cause: &Error) -> Result<bool, Error> {
     note(&format!(
         "checking from a server's pod, because: {}",
@@ -94,7 +99,8 @@ fn exec_arguments(pod: &Value) -> Vec<String> {
     arguments
 }
 
-/// Looks in the last login's namespace, then in all, then in kubectl's current one.
+/// Finds the servers' pods. Searches the namespace of the last login first, then all namespaces,
+/// and then kubectl's current namespace.
 pub(super) fn servers(kubectl: &Kubectl) -> Result<Vec<Value>, Error> {
     let saved = Files::of_user().and_then(|files| files.namespace());
     let saved = saved.ok().map(|name| format!("--namespace={name}"));
@@ -111,7 +117,7 @@ pub(super) fn servers(kubectl: &Kubectl) -> Result<Vec<Value>, Error> {
                 continue;
             }
         };
-        // Any tenant can give a pod these labels.
+        // Do not choose between several namespaces, because any tenant can give a pod these labels.
         if pods.iter().any(|pod| namespace(pod) != namespace(&pods[0])) {
             reason = "several namespaces have some".to_owned();
         } else if !pods.is_empty() {

@@ -1,4 +1,5 @@
-//! Explains a missing leader by what only Kubernetes knows: the servers' nodes and crashes, and the operator's view of their disks.
+//! Explains why the cluster has no leader, using information that only Kubernetes has: the state of
+//! the servers' nodes, their crashes, and the operator's report on their disks.
 
 use berth_inventory::published::{CONFIG_MAP, WAITING};
 use clap::ArgMatches;
@@ -11,8 +12,9 @@ use super::plugin;
 use super::server_pod::{namespace, servers};
 use crate::error::Error;
 
-/// Returns why `kubectl berth status` or `check` found no leader, if Kubernetes shows it.
-/// A caller who may not list nodes and volumes gets no explanation, and keeps the command's own message.
+/// Returns the reason why `kubectl berth status` or `check` found no leader, if Kubernetes shows
+/// one. Returns `None` if the user may not list nodes and volumes, so that the command's own error
+/// is shown.
 pub fn explain(matches: &ArgMatches) -> Option<Error> {
     let asks_for_health = matches!(matches.subcommand_name(), Some("status" | "check"));
     let asks_this_cluster = plugin::is_plugin()
@@ -23,7 +25,8 @@ pub fn explain(matches: &ArgMatches) -> Option<Error> {
     }
     let kubectl = Kubectl::new(None);
     let pods = servers(&kubectl).ok()?;
-    // A server is ready only while it has a leader.
+    // If any server is Ready, there is nothing to explain, because a server is only Ready while it
+    // has a leader.
     if pods.iter().any(|pod| condition(pod, "Ready") == "True") {
         return None;
     }
@@ -80,12 +83,13 @@ fn wait_of(pod: &Value, volumes: &Value, nodes: &[Node]) -> Option<String> {
     })
 }
 
-/// Returns the host that has the server's volume, if that volume is local.
+/// Returns the hostname of the node that stores the server's volume, if it is a local volume.
 fn volume_hostname<'a>(pod: &Value, volumes: &'a Value) -> Option<&'a str> {
     let claim = format!("data-{}", name(pod));
     let volume = items(&volumes["items"]).find(|volume| {
         let owner = &volume["spec"]["claimRef"];
-        // The server's earlier volumes are kept, and name the same claim.
+        // Require the phase `Bound`, because the server's earlier volumes are retained and refer to
+        // the same claim name.
         volume["status"]["phase"] == "Bound"
             && text(&owner["name"]) == claim
             && text(&owner["namespace"]) == namespace(pod)

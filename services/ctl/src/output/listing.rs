@@ -1,4 +1,5 @@
-//! The options that all lists share: filters, order, limit and watch.
+//! Implements the output options that all list commands share: `--filter`, `--sort-by`, `--limit`
+//! and `--watch`.
 
 mod filter;
 mod sheet;
@@ -19,31 +20,31 @@ const LISTS: [&str; 8] = [
 ];
 const LOOKS: [&str; 5] = ["show", "status", "explain", "whohas", "trace"];
 
-/// Which part of a list is shown, and how.
+/// The user's options for filtering, sorting, limiting and displaying a list.
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
     filters: Vec<Filter>,
     sort_by: Option<String>,
     limit: Option<u32>,
-    /// Without the columns' names.
+    /// True if the column headers should be omitted.
     pub no_headers: bool,
-    /// A pager may show it.
+    /// True if the output may be shown in a pager.
     pub pages: bool,
-    /// Again whenever it changes.
+    /// True if the result should be printed again whenever it changes.
     pub watch: bool,
 }
 
-/// An answer, ready to be printed.
+/// A command's result, formatted and ready to be printed.
 #[derive(Debug)]
 pub struct Rendered {
-    /// What goes to standard output.
+    /// The text for standard output.
     pub text: String,
-    /// For stderr: what the text lacks.
+    /// Notes for stderr about what is missing from `text`.
     pub left_out: Vec<String>,
 }
 
 impl Rendered {
-    /// False: whoever read has gone away.
+    /// Prints the text to stdout and the notes to stderr. Returns false if stdout was closed.
     pub fn print(&self) -> Result<bool, Error> {
         let is_read = berth_conventions::output::print(&self.text).map_err(Error::Output)?;
         if is_read {
@@ -53,7 +54,9 @@ impl Rendered {
     }
 }
 
-/// Gives the options to commands that only look, so that no change is repeated or done in spite of a filter.
+/// Recursively adds the listing options to the read-only commands. Commands that change something
+/// do not get them, so that `--watch` cannot repeat a change and no change appears to be limited by
+/// a filter.
 pub fn with_options(command: Command) -> Command {
     let option = |name: &'static str, help: &'static str| {
         Arg::new(name)
@@ -80,7 +83,8 @@ pub fn with_options(command: Command) -> Command {
         flag("no-headers", "Do not print column headers"),
         flag("no-pager", "Do not use $BERTH_PAGER, $PAGER or less"),
     ];
-    // `history` has a --limit and `check` a --watch of their own, so these two have other ids.
+    // Use different argument IDs for these two options, because `history` has its own `--limit` and
+    // `check` has its own `--watch`.
     let limit = option("first", "Show at most this many items")
         .long("limit")
         .value_name("COUNT")
@@ -97,7 +101,7 @@ pub fn with_options(command: Command) -> Command {
 }
 
 impl Listing {
-    /// As the command line says.
+    /// Reads the listing options of the innermost subcommand from the parsed command line.
     pub fn of(matches: &ArgMatches) -> Self {
         if let Some((_, verb)) = matches.subcommand() {
             return Self::of(verb);
@@ -114,19 +118,21 @@ impl Listing {
         }
     }
 
-    /// Whether further pages would change nothing. One item beyond the limit shows that the list is cut.
+    /// Returns true if `items` rows are enough for the output, so that no more pages need to be
+    /// fetched. One row more than the limit is needed to detect that the list was truncated.
     pub fn is_enough(&self, items: usize) -> bool {
         self.filters.is_empty()
             && self.sort_by.is_none()
             && self.limit.is_some_and(|limit| items > limit as usize)
     }
 
-    /// All of them must hold.
+    /// Returns the `--filter` conditions, all of which an item must meet.
     pub fn filters(&self) -> &[Filter] {
         &self.filters
     }
 
-    /// Whether nothing can be printed before the last item is known.
+    /// Returns true if nothing can be printed until all items have been fetched, for example
+    /// because they must be sorted.
     pub fn needs_all(&self, format: Format) -> bool {
         let is_paged = self.pages
             && matches!(format, Format::Table | Format::Wide)
@@ -134,13 +140,14 @@ impl Listing {
         self.sort_by.is_some() || self.limit.is_some() || self.watch || is_paged
     }
 
-    /// How many of the first items that pass the filters are needed; none = all. One beyond the limit shows that the list is cut.
+    /// Returns how many of the first matching items the output needs, or `None` if it needs all.
+    /// This is one more than the limit, in order to detect that the list was truncated.
     pub fn first_needed(&self) -> Option<usize> {
         let limit = self.limit.filter(|_| self.sort_by.is_none())?;
         Some(limit as usize + 1)
     }
 
-    /// Whether each item of a list passes the filters.
+    /// Returns, for each item of the list `document`, whether it passes the filters.
     pub fn verdicts(&self, document: &dyn Document) -> Result<Vec<bool>, Error> {
         let rows = document.listed().unwrap_or_default();
         let mut verdicts = vec![self.filters.is_empty(); rows.items.len()];
@@ -151,7 +158,7 @@ impl Listing {
         Ok(verdicts)
     }
 
-    /// The document as it will be printed.
+    /// Formats `document` for printing, applying the filters, the sort order and the limit.
     pub fn render(&self, document: &dyn Document, format: Format) -> Result<Rendered, Error> {
         let mut left_out = document.left_out();
         let text = match document.is_printed() {
@@ -227,7 +234,8 @@ impl Listing {
     }
 }
 
-/// A whole answer has no such field.
+/// Adds the notes in `left_out` to a JSON object as the field `left_out`. The field is omitted if
+/// there are no notes.
 pub(crate) fn with_left_out(mut json: Value, left_out: &[String]) -> Value {
     if let Some(fields) = json.as_object_mut().filter(|_| !left_out.is_empty()) {
         fields.insert("left_out".into(), left_out.into());

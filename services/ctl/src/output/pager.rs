@@ -1,14 +1,15 @@
-//! Long lists go through a pager, as in git.
+//! Shows long lists in a pager, as git does.
 
 use std::io::{IsTerminal, Write};
 use std::process::{Command, Stdio};
 
-/// Fewer lines fit any terminal.
+/// The minimum number of lines for which a pager is used. Shorter output fits on any terminal.
 const LINES_MIN: usize = 24;
-/// The shell's status for a program that it cannot find.
+/// The exit status with which a shell reports that a command was not found.
 const NOT_FOUND: i32 = 127;
 
-/// False: the text still has to be printed.
+/// Shows `text` in a pager if it is long and stdout is a terminal. Returns false if no pager was
+/// used, so that the caller must print the text itself.
 pub fn show(text: &str) -> bool {
     let said = std::env::var("BERTH_PAGER").or_else(|_| std::env::var("PAGER"));
     let pager = said.unwrap_or_else(|_| "less -FSX 2>/dev/null".into());
@@ -25,7 +26,7 @@ pub fn show(text: &str) -> bool {
     else {
         return false;
     };
-    // A reader may quit before the end.
+    // Ignore write errors, because the user may quit the pager before the end of the text.
     drop(
         child
             .stdin

@@ -1,4 +1,5 @@
-//! Prints a long answer as it is read, so that its length costs no memory.
+//! Prints a long result page by page as it is fetched, so that memory use does not grow with its
+//! length.
 
 use berth_conventions::output::{note, print};
 use serde::Serialize;
@@ -8,7 +9,8 @@ use crate::error::Error;
 use crate::output::listing::{Listing, data, with_left_out};
 use crate::output::{Document, Format};
 
-/// What remains to be said of an answer that has been printed.
+/// The result of a command that has already printed its output. It contains only the remaining
+/// notes for stderr.
 #[derive(Debug, Default, Serialize)]
 pub struct Printed(pub Vec<String>);
 
@@ -26,18 +28,20 @@ impl Document for Printed {
     }
 }
 
-/// For an error that comes after the first piece.
+/// Warns that the output is incomplete. Call this for an error that occurs after part of the result
+/// has been printed.
 pub fn note_interruption(_: &Error) {
     note("berthctl: the export was interrupted, so the output is incomplete; run it again");
 }
 
-/// Writes one document in pieces of whole lines.
+/// Prints one document incrementally, in pieces that consist of whole lines.
 pub struct Writer {
     listing: Listing,
     format: Format,
-    /// The keys of the lists that have begun. The last one is still open.
+    /// The JSON keys of the lists that have been started. The last list is still open.
     lists: Vec<&'static str>,
-    /// A key and a text that come before the lists, for those who read JSON or YAML as a stream.
+    /// An optional key and value to print before the lists, so that a program that streams the JSON
+    /// or YAML sees it first.
     pub first_field: Option<(&'static str, String)>,
 }
 
@@ -51,12 +55,14 @@ impl Writer {
         }
     }
 
-    /// Prints the page's items, which have passed the filters, and which its JSON has under `key`. False: the reader has gone away.
+    /// Prints the items of one `page`, which must already be filtered. `key` is the field that
+    /// holds them in the page's JSON. Returns false if stdout was closed.
     pub fn print(&mut self, key: &'static str, page: &dyn Document) -> Result<bool, Error> {
         print(&self.page(key, page)?).map_err(Error::Output)
     }
 
-    /// Prints the other fields. Only now is the JSON valid, so an export that broke off cannot be taken for a whole one.
+    /// Prints the remaining fields of `rest`, and closes the document. The JSON only becomes valid
+    /// at this point, so an interrupted export cannot be mistaken for a complete one.
     pub fn finish(self, rest: &dyn Document) -> Result<Printed, Error> {
         print(&self.end(rest)?).map_err(Error::Output)?;
         Ok(Printed([&rest.left_out(), rest.hints()].concat()))
@@ -89,7 +95,8 @@ impl Writer {
             Some(open) if open == key => "    },".to_owned(),
             Some(_) => format!("    }}\n  ],\n  {key:?}: ["),
         };
-        // Without the lines that open and close the list. The last item's brace waits for its comma.
+        // Strip the lines that open and close the list. Also hold back the last item's closing
+        // brace, since we do not know yet whether a comma follows it.
         let text = format!("{:#}", json!({key: items}));
         let lines: Vec<&str> = text.lines().collect();
         Ok(format!(
@@ -104,13 +111,13 @@ impl Writer {
         }
         let is_first = self.begin(key).is_none();
         let text = self.listing.render(page, self.format)?.text;
-        // Of the header that every page has.
+        // Remove the header line from every page but the first.
         let has_header = !self.listing.no_headers && self.format != Format::Name;
         let rest = text.split_once('\n').filter(|_| has_header && !is_first);
         Ok(rest.map_or(text.as_str(), |(_, rest)| rest).to_owned())
     }
 
-    /// Returns the list that was open before.
+    /// Marks the list `key` as open, and returns the key of the list that was open before.
     fn begin(&mut self, key: &'static str) -> Option<&'static str> {
         let open = self.lists.last().copied();
         if open != Some(key) {

@@ -1,25 +1,26 @@
-//! Tables without lines: readable for people, cut by `awk` for the rest.
+//! Formats tables without borders, so that they are easy to read and can be processed with `awk`.
 
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 
-/// Columns of left-aligned text under upper-case names, two spaces apart.
+/// Formats a table with a header and left-aligned columns that are two spaces apart.
 pub fn columns(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     render(Some(header), &mut rows.into_iter())
 }
 
-/// The same without names.
+/// Formats a table without a header.
 pub fn lines(rows: impl IntoIterator<Item = Vec<String>>) -> String {
     render(None, &mut rows.into_iter())
 }
 
-/// `name: value` lines with the values in one column; empty values are left out.
+/// Formats `name: value` lines with aligned values. Entries with an empty value are omitted.
 pub fn fields(rows: &[(&str, String)]) -> String {
     let shown = rows.iter().filter(|(_, value)| !value.is_empty());
     lines(shown.map(|(name, value)| vec![format!("{name}:"), value.clone()]))
 }
 
-/// Not generic, or each of the fifty tables would compile it again.
+/// Formats a table. This function is deliberately not generic, so that it is not compiled again for
+/// each of about fifty callers.
 fn render(header: Option<&[&str]>, rows: &mut dyn Iterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING);
@@ -33,7 +34,8 @@ fn render(header: Option<&[&str]>, rows: &mut dyn Iterator<Item = Vec<String>>) 
     table.trim_fmt()
 }
 
-/// An empty cell is shown as `-`, so that columns stay countable.
+/// Replaces an empty cell with `-`, so that every row has the same number of columns when split at
+/// whitespace.
 fn or_dash(cell: String) -> String {
     if cell.is_empty() {
         "-".to_owned()

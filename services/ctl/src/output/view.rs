@@ -1,5 +1,8 @@
-//! What is shown: of each kind the columns of its table and how a cell is written. JSON is the API's own message, see
-//! `proto/tests/generated/json.rs`; where more is to be said, the struct here has the message and what comes beside it.
+//! Defines how each kind of result is displayed: the columns of its table and the format of its
+//! cells.
+//!
+//! The JSON output is the API's own message (see `proto/tests/generated/json.rs`). If a result
+//! needs more fields, a struct in this module wraps the message and adds them.
 
 pub mod allocation;
 pub mod bgp;
@@ -55,16 +58,16 @@ use crate::output::listing::Rows;
 use crate::output::table;
 use crate::time::{Moment, zone};
 
-/// One thing of a list.
+/// An object that can be shown as an item of a list.
 pub trait Item: Serialize {
-    /// The columns' names.
+    /// The names of the table's columns.
     const HEADER: &'static [&'static str];
-    /// The lines it takes in a table.
+    /// Returns the item's rows in the table. Most items have exactly one.
     fn rows(&self) -> Vec<Vec<String>>;
     fn in_full(&self) -> String {
         table::columns(Self::HEADER, self.rows())
     }
-    /// What a list without any says.
+    /// The message to print if a list of these items is empty.
     const NONE: &'static str;
 }
 
@@ -82,20 +85,21 @@ impl<T: Item> Document for T {
     }
 }
 
-/// `{"items": [...], "revision": 12}`
+/// A list result. Its JSON has the form `{"items": [...], "revision": 12}`.
 #[derive(Debug, Default, Serialize)]
 pub struct List<T> {
-    /// In the server's order.
+    /// The items, in the order in which the server returned them.
     pub items: Vec<T>,
-    /// The revision that the last page was true at.
+    /// The ledger revision at which the last page was read.
     pub revision: u64,
-    /// Show every field instead of a line each.
+    /// True if each item should be shown in detail rather than as a table row.
     #[serde(skip)]
     pub in_full: bool,
-    /// What it says without any, if only some were asked for.
+    /// The message to print instead of `Item::NONE` if the list is empty, for example because the
+    /// request was filtered.
     #[serde(skip)]
     pub none: Option<&'static str>,
-    /// See [`Document::left_out`].
+    /// Notes about what is missing from the list. See [`Document::left_out`].
     #[serde(skip)]
     pub left_out: Vec<String>,
 }
@@ -103,7 +107,7 @@ pub struct List<T> {
 // === impl List ===
 
 impl<T> List<T> {
-    /// Of one page.
+    /// Creates a list from a single page of items.
     pub fn of(items: Vec<T>, revision: u64) -> Self {
         Self {
             items,
@@ -114,7 +118,7 @@ impl<T> List<T> {
         }
     }
 
-    /// Fetches all pages of a listing.
+    /// Fetches all pages of a paged request, and collects their items.
     pub async fn fetch(
         client: &Client,
         request: impl PagedRequest<Item = T>,
@@ -123,7 +127,7 @@ impl<T> List<T> {
         Ok(Self::of(rows.items, rows.revision))
     }
 
-    /// Adds a page.
+    /// Appends a page of items, and updates the revision.
     pub fn extend(&mut self, page: Vec<T>, revision: u64) {
         self.items.extend(page);
         self.revision = revision;
@@ -156,12 +160,13 @@ impl<T: Item> Document for List<T> {
     }
 }
 
-/// The sentence about so many that a list lacks, if there are any.
+/// Returns the note "`count` `what`" about omitted items, or no note if `count` is 0.
 pub(crate) fn if_any(count: u64, what: &str) -> Vec<String> {
     Vec::from_iter((count > 0).then(|| format!("{count} {what}")))
 }
 
-/// As the clocks show it where the reader is; 0 = there is no such moment.
+/// Formats a time in milliseconds since 1970 in the user's time zone. Returns an empty string for
+/// 0, which means that the time is not set.
 pub(crate) fn moment(wall_ms: u64) -> String {
     match wall_ms {
         0 => String::new(),

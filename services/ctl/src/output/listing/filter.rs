@@ -1,4 +1,4 @@
-//! Conditions on a cell, and the order of cells.
+//! Implements the `--filter` conditions and the sort order for the cells of a list.
 
 use std::cmp::Ordering;
 use std::mem::discriminant;
@@ -9,22 +9,23 @@ use berth_address::parse;
 use crate::error::Error;
 use crate::time::{self, Moment};
 
-/// The longer of two that begin alike comes first.
+/// The filter operators. Two-character operators come first, so that `<=` is not parsed as `<`.
 const OPERATORS: [&str; 10] = ["==", "!=", "<=", ">=", "=~", "!~", "=", "<", ">", "~"];
 const SIGNS: [char; 5] = ['=', '!', '<', '>', '~'];
 
-/// `zone=a`
+/// One `--filter` condition, such as `zone=a`.
 #[derive(Clone, Debug)]
 pub struct Filter {
-    /// As it was typed.
+    /// The name of the column or JSON field, as the user typed it.
     pub field: String,
-    /// One of "==", "!=", "<=", ">=", "=~", "!~", "=", "<", ">" and "~".
+    /// The comparison operator: one of "==", "!=", "<=", ">=", "=~", "!~", "=", "<", ">" and "~".
     pub operator: &'static str,
-    /// In small letters.
+    /// The value to compare with, in lowercase.
     pub value: String,
 }
 
-/// A cell as people compare it: 10.0.0.9 before 10.0.0.10, web-9 before web-10, in any letter case.
+/// A cell's value, parsed so that it sorts in natural order. For example, 10.0.0.9 comes before
+/// 10.0.0.10, and web-9 before web-10. Letter case is ignored.
 #[derive(Debug, PartialEq, PartialOrd)]
 pub enum Key {
     Number(f64),
@@ -58,7 +59,7 @@ impl Key {
         }
     }
 
-    /// Empty cells come last in both directions.
+    /// Compares two keys for sorting. Empty cells come last in both ascending and descending order.
     pub fn order(&self, other: &Self, descending: bool) -> Ordering {
         let order = self.partial_cmp(other).unwrap_or(Ordering::Equal);
         if descending && *self != Self::Empty && *other != Self::Empty {
@@ -83,14 +84,16 @@ fn padded(text: &str) -> String {
 }
 
 impl Filter {
-    /// Commas separate conditions, as in kubectl's selectors.
+    /// Parses a `--filter` value into its conditions. They are separated by commas, as in kubectl's
+    /// selectors.
     pub fn all(text: &str) -> Result<Vec<Self>, String> {
         let one = |text: &str| {
             let (field, rest) = text.split_at(text.find(SIGNS).filter(|at| *at > 0)?);
             let (operator, value) = OPERATORS
                 .into_iter()
                 .find_map(|operator| Some((operator, rest.strip_prefix(operator)?)))?;
-            // Quotes say that signs are meant as text.
+            // Accept operator and wildcard characters in a value only if it is quoted, which marks
+            // them as literal text.
             let quoted = value
                 .trim()
                 .strip_prefix(['"', '\''])
@@ -113,12 +116,13 @@ impl Filter {
             .collect()
     }
 
-    /// Whether it is about this column, however that is spelt.
+    /// Returns true if this filter applies to `column`, ignoring letter case and separators in the
+    /// name.
     pub fn is_on(&self, column: &str) -> bool {
         super::sheet::is_same(&self.field, column)
     }
 
-    /// Whether each cell of a column meets it.
+    /// Returns, for each of a column's `cells`, whether it meets this condition.
     pub fn verdicts(&self, cells: &[&str]) -> Result<Vec<bool>, Error> {
         if self.operator.contains(['<', '>']) {
             return self.compared(cells);
@@ -137,7 +141,8 @@ impl Filter {
             .collect())
     }
 
-    /// A pod may be named without its namespace, and an address by a range around it.
+    /// Returns true if `cell` equals the filter's value. The match is lenient: a pod matches its
+    /// name without the namespace, and an address matches a range that contains it.
     fn names(&self, cell: &str) -> bool {
         let value = self.value.as_str();
         if let (Ok([one]), Ok([other])) = (

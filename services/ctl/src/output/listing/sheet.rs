@@ -1,4 +1,5 @@
-//! A list as cells: the columns of its table, then the other fields of its JSON.
+//! Represents a list as a grid of cells for filtering, sorting and printing. Its columns are those
+//! of the list's table, followed by the remaining fields of its JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,8 @@ use crate::error::Error;
 use crate::output::Format;
 use crate::output::table;
 
-/// Fields that a released list has gained, oldest first. Scripts read CSV by position, so these go to the end.
+/// The fields that were added to a list after its first release, oldest first. They are placed
+/// after all other columns, because scripts read CSV by position.
 const ADDED_FIELDS: [&str; 5] = [
     "last_holding",
     "outside.routers",
@@ -18,25 +20,26 @@ const ADDED_FIELDS: [&str; 5] = [
     "beside",
 ];
 
-/// A list's table.
+/// The table rows of a list, and the location of the same items in its JSON.
 #[derive(Debug, Default)]
 pub struct Rows {
-    /// Where the items are in its JSON document; empty = the document is the only item.
+    /// The JSON key under which the list's items are stored. Empty if the whole document is the
+    /// only item.
     pub key: &'static str,
-    /// The columns' names.
+    /// The names of the table's columns.
     pub header: &'static [&'static str],
-    /// The lines of each item.
+    /// The table rows of each item. One item may take several rows.
     pub items: Vec<Vec<Vec<String>>>,
 }
 
 pub(super) struct Sheet {
     json: Value,
     key: &'static str,
-    /// How many the plain table has.
+    /// The number of columns that the default table shows.
     pub columns: usize,
-    /// The columns, then the fields.
+    /// The names of the table's columns, followed by those of the remaining JSON fields.
     names: Vec<String>,
-    /// With the number of its item.
+    /// The cells of each row, together with the index of the item that the row belongs to.
     lines: Vec<(usize, Vec<String>)>,
 }
 
@@ -84,7 +87,8 @@ impl Sheet {
         }
     }
 
-    /// None: it is empty in all items, as a tag that none has.
+    /// Returns the index of the column `field`, or an error if the list has no such column. Returns
+    /// `None` if the field is merely empty in all items, such as a tag that no item has.
     fn column(&self, field: &str) -> Result<Option<usize>, Error> {
         let exact = self.names.iter().position(|name| name == field);
         let found = exact.or_else(|| self.names.iter().position(|name| is_same(name, field)));
@@ -123,7 +127,7 @@ impl Sheet {
         Ok(())
     }
 
-    /// Keeps these columns, in this order.
+    /// Keeps only the columns `names`, in the given order.
     pub fn select(&mut self, names: &[&str]) {
         let place = |name: &&str| self.names.iter().position(|one| is_same(one, name));
         let places = Vec::from_iter(names.iter().map(place));
@@ -140,12 +144,12 @@ impl Sheet {
         self.lines.retain(|(item, _)| kept.contains(item));
     }
 
-    /// The numbers of the items that are left.
+    /// Returns the indexes of the items that remain after filtering.
     pub fn items(&self) -> impl Iterator<Item = usize> {
         self.firsts().map(|(item, _)| *item)
     }
 
-    /// The first line of each item.
+    /// Returns the first row of each item.
     fn firsts(&self) -> impl Iterator<Item = &(usize, Vec<String>)> {
         let mut seen = BTreeSet::new();
         self.lines
@@ -201,7 +205,8 @@ impl Sheet {
     }
 }
 
-/// "BOUND AT" is bound_at, bound-at and kubectl's .boundAt.
+/// Returns true if two column names are equal, ignoring letter case and separators. For example,
+/// "BOUND AT" matches `bound_at`, `bound-at` and kubectl's `.boundAt`.
 pub(super) fn is_same(one: &str, other: &str) -> bool {
     let letters = |name: &str| {
         name.replace([' ', '_', '-', '.', '{', '}'], "")
@@ -210,7 +215,8 @@ pub(super) fn is_same(one: &str, other: &str) -> bool {
     letters(one) == letters(other)
 }
 
-/// Nested fields get dotted names. Lists of objects are left out where a table has their gist.
+/// Flattens a JSON value into pairs of a dotted field name and a cell. Arrays of objects are
+/// omitted unless `is_whole` is true, because the list's table already summarizes them.
 fn flat(name: &str, value: &Value, is_whole: bool) -> Vec<(String, String)> {
     let text = |value: &Value| {
         value
@@ -235,7 +241,9 @@ fn flat(name: &str, value: &Value, is_whole: bool) -> Vec<(String, String)> {
     vec![(name.to_lowercase(), cell)]
 }
 
-/// RFC 4180. An apostrophe keeps a spreadsheet from running text as a formula, also one that splits at semicolons.
+/// Escapes a cell for CSV (RFC 4180). Text that looks like a formula gets a leading apostrophe, so
+/// that a spreadsheet does not execute it. This is also done after each semicolon, since some
+/// spreadsheets split cells there.
 fn csv(cell: &str) -> String {
     let harmless = |part: &str| {
         let is_formula = part

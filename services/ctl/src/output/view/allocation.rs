@@ -1,11 +1,12 @@
-//! An address bound to an attachment.
+//! Displays allocations, which are the addresses that are assigned to a pod's interface.
 
 use berth_proto::v1;
 
 use super::{Item, moment, yes_or_no};
 use crate::output::table;
 
-/// "namespace/name", or what is known of it.
+/// Returns the allocation's pod as "namespace/name". Returns only the name, which may be empty, if
+/// either part is unknown.
 pub fn pod_name(allocation: &v1::Allocation) -> String {
     let pod = allocation.pod.clone().unwrap_or_default();
     match pod.namespace.is_empty() || pod.name.is_empty() {

@@ -1,4 +1,4 @@
-//! BGP peers, and the nodes' sessions with them.
+//! Displays BGP peers, and the nodes' sessions with them.
 
 use berth_proto::v1;
 
@@ -7,8 +7,10 @@ use crate::output::table;
 
 const NO_PEERS: &str = "no BGP peers; add one with `berthctl bgp set NAME --my-asn ASN --peer-asn ASN --peer-address ADDRESS`";
 
-/// A selector may match thousands of nodes.
+/// Formats the nodes that connect to `peer`. Only the first few are named, because there may be
+/// thousands.
 fn nodes(peer: &v1::BgpPeer) -> String {
+    /// The maximum number of nodes to list by name.
     const NAMED_MAX: usize = 5;
     match peer.nodes.as_ref().map(|nodes| nodes.names.as_slice()) {
         None => "all".into(),
@@ -97,7 +99,8 @@ impl Item for v1::BgpSession {
     const NONE: &'static str = NO_PEERS;
 
     fn rows(&self) -> Vec<Vec<String>> {
-        // Neither is known of a session that is down.
+        // Leave these two columns empty unless the session is established, because they are unknown
+        // otherwise.
         let [routes, graceful_restart] = match self.state.as_str() {
             "Established" => [self.routes.to_string(), yes_or_no(self.graceful_restart)],
             _ => Default::default(),

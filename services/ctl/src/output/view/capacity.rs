@@ -1,4 +1,4 @@
-//! What an instance type has room for.
+//! Displays how many pods fit on an instance type in each ENI mode.
 
 use berth_proto::v1;
 
@@ -11,7 +11,7 @@ impl Document for v1::CapacityResponse {
         let mut parts = vec![head(self), modes(&self.modes)];
         let mut lines: Vec<String> = Vec::new();
         for line in self.modes.iter().flat_map(remarks) {
-            // Both shared modes often have the same to say.
+            // Skip duplicate remarks, because the two shared ENI modes often have the same ones.
             if !lines.contains(&line) {
                 lines.push(line);
             }
@@ -38,7 +38,7 @@ fn head(capacity: &v1::CapacityResponse) -> String {
 }
 
 fn modes(modes: &[v1::ModeCapacity]) -> String {
-    // Most nodes have no eRDMA: two columns of zeros would only be in the way.
+    // Show the eRDMA columns only if they are used. For most nodes they would only contain zeros.
     let rdma = modes.iter().any(|mode| mode.rdma_enis > 0);
     let mut header = vec!["MODE", "JOINS", "PODS", "STATIC", "OWN ENI"];
     header.extend(["RDMA ENIS", "RDMA PODS"].iter().filter(|_| rdma));

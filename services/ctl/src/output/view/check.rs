@@ -1,4 +1,5 @@
-//! Whether all replicas have the same ledger and history, whether every rule holds on each, and what was mended.
+//! Displays the results of `berthctl check`: whether all servers have the same ledger and history,
+//! whether each passes the consistency rules, and what was repaired.
 
 mod bgp;
 mod history;
@@ -23,63 +24,67 @@ use observations::Standing;
 use crate::output::Document;
 use crate::output::table;
 
-/// The next step when one server's history is broken.
+/// The advice to give if one server's history is damaged.
 const IF_DAMAGED: &str = "if the other servers pass this check, rebuild this one from them (see \"When a server loses its data\" in the \
                           manual); if they fail too, please report it as a bug";
 
-/// The next step when two servers disagree.
+/// The advice to give if two servers have different data.
 const IF_DIVERGED: &str = "rebuild the server that differs from the majority (see \"When a server loses its data\" in the manual), and \
                            please report this as a bug";
 
-/// The next step when a server has gone backwards.
+/// The advice to give if a server's term or revision has decreased.
 const IF_ROLLED_BACK: &str = "unless you have just restarted, rebuilt or restored that server, check its disk and its log, and please \
                               report this as a bug";
 
-/// The reason of a warning about an agent or operator that does not report.
+/// The reason code of the warning that an agent or the operator is not reporting.
 const NOT_COMPARED: &str = "NotCompared";
 
-/// The reason of the one note that is no doubt.
+/// The reason code of the note that announced addresses are reachable. Unlike other notes, it is
+/// good news, so it is displayed separately.
 const ADDRESSES_REACHED: &str = "AddressesReached";
 
-/// The findings of `berthctl check`.
+/// The result of one run of `berthctl check`.
 #[derive(Debug, Serialize)]
 pub struct CheckReport {
-    /// All that follows in one word: every replica answered, was compared, agrees, and breaks no rule.
+    /// True if the check passed: every server answered, could be compared, agrees with the others,
+    /// and violates no consistency rule.
     pub holds: bool,
-    /// One entry per endpoint.
+    /// The last answer from each server.
     pub replicas: Vec<ReplicaCheck>,
-    /// One entry per endpoint, if its whole history was read.
+    /// The result of verifying each server's whole history. Empty unless `--history` was given.
     pub histories: Vec<HistoryCheck>,
-    /// One sentence per finding; empty if it holds.
+    /// One message for each problem that fails the check. Empty if the check passed.
     pub findings: Vec<String>,
-    /// What is perhaps wrong, and cannot be told from here.
+    /// Messages about possible problems that the check cannot confirm.
     pub notes: Vec<String>,
-    /// What the ledger could not be compared with, and since when.
+    /// Messages that say which parts of the cluster could not be compared with the ledger, and
+    /// since when.
     pub not_compared: Vec<String>,
-    /// Those of `findings` that the leader has found, with their ids.
+    /// The problems in `findings` that the leader detected, in structured form and with their IDs.
     pub errors: Vec<v1::Trouble>,
-    /// They count neither as findings nor as warnings.
+    /// The problems that an administrator has acknowledged. They count neither as errors nor as
+    /// warnings.
     pub acknowledged: Vec<v1::Trouble>,
-    /// Poor health, which breaks no rule.
+    /// Health problems that do not fail the check.
     pub warnings: Vec<v1::Trouble>,
-    /// None = the cluster has no BGP peer.
+    /// The number of BGP sessions in each state, or `None` if the cluster has no BGP peer.
     pub bgp_sessions: Option<BgpSessions>,
-    /// How many announced addresses are reached, as a sentence.
+    /// A message that says how many announced addresses the routers can reach.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reached: Option<String>,
-    /// What the warnings lack.
+    /// Notes about what is missing from the list of warnings.
     #[serde(skip)]
     pub left_out: Vec<String>,
-    /// What each said of leader and term.
+    /// The Raft role, term and revision that each server reported.
     #[serde(skip)]
     standing: BTreeMap<String, Standing>,
 }
 
-/// The last answer of one endpoint.
+/// The last ledger digest that one server returned to `berthctl check`.
 #[derive(Debug, Clone, Serialize)]
 pub struct ReplicaCheck {
     pub endpoint: String,
-    /// False: it did not answer, and the numbers below are zero.
+    /// False if the server did not answer, in which case all numbers in `ledger` are zero.
     pub answered: bool,
     #[serde(flatten)]
     pub ledger: v1::LedgerDigestResponse,
@@ -88,7 +93,7 @@ pub struct ReplicaCheck {
 // === impl CheckReport ===
 
 impl CheckReport {
-    /// Whether a witness that the cluster should have is missing.
+    /// Returns true if the check is incomplete, because an agent or the operator is not reporting.
     fn is_incomplete(&self) -> bool {
         self.warnings
             .iter()
@@ -96,7 +101,8 @@ impl CheckReport {
             .any(|one| one.reason == NOT_COMPARED)
     }
 
-    /// What the leader has found. Its severities decide, whatever the reasons are.
+    /// Adds the problems that the leader has detected. Whether a problem fails the check depends
+    /// only on the severity that the leader assigned, not on its reason.
     pub fn add_findings(&mut self, listed: v1::ListWarningsResponse) {
         (self.errors, self.warnings) = listed.warnings.into_iter().partition(is_error);
         if !listed.has_severities {
@@ -108,7 +114,8 @@ impl CheckReport {
             });
         }
         self.findings.extend(self.errors.iter().map(sentence));
-        // Each user of a duplicate has the same one.
+        // Remove repeated messages. A duplicate address produces the same message for each of its
+        // users.
         self.findings.dedup();
         self.holds = self.findings.is_empty();
         for note in &listed.notes {
@@ -123,7 +130,7 @@ impl CheckReport {
         self.left_out = listed.left_out;
     }
 
-    /// What was read of the histories.
+    /// Adds the results of verifying the servers' histories.
     pub fn add(&mut self, histories: Vec<HistoryCheck>) {
         self.findings
             .extend(histories.iter().flat_map(HistoryCheck::findings));

@@ -1,19 +1,19 @@
-//! The check's line about BGP sessions.
+//! Summarizes the BGP sessions in one line of the output of `berthctl check`.
 
 use berth_proto::v1;
 use serde::Serialize;
 
-/// How many sessions the nodes should have, and their states.
+/// The number of BGP sessions that the nodes should have, and how many are in each state.
 #[derive(Debug, Serialize)]
 pub struct BgpSessions {
     pub total: usize,
     pub established: usize,
-    /// Their agents have not reported them.
+    /// The number of sessions that the nodes' agents have not reported yet.
     pub unknown: usize,
 }
 
 impl BgpSessions {
-    /// None if the cluster has no peer.
+    /// Counts the sessions in `answer`. Returns `None` if the cluster has no BGP peer.
     pub fn of(answer: &v1::ListBgpPeersResponse) -> Option<Self> {
         let count = |state: &str| {
             answer

@@ -1,17 +1,18 @@
-//! What a replica found in its own history.
+//! Displays the result of a server's verification of its own history.
 
 use berth_proto::v1;
 use serde::Serialize;
 
 use super::IF_DAMAGED;
 
-/// One replica's.
+/// The result of verifying one server's history.
 #[derive(Debug, Serialize)]
 pub struct HistoryCheck {
     pub endpoint: String,
-    /// It was read to its end.
+    /// True if the verification ran to completion.
     pub finished: bool,
-    /// Its verdict; or why there is none.
+    /// The server's result. If the verification did not finish, its `violations` contain the error
+    /// instead.
     #[serde(flatten)]
     pub verdict: v1::VerifyHistoryResponse,
 }
