@@ -1,4 +1,5 @@
-//! A durable right of one pod to its addresses, or of several, one at a time.
+//! Displays claims. A claim reserves static addresses across restarts, either for one pod or for
+//! several pods that use them in turn.
 
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use berth_proto::v1;
 use super::Item;
 use crate::output::table;
 
-/// To the second: "9m 58s".
+/// Formats the time until the claim expires in whole seconds, such as "9m 58s". Returns an empty
+/// string if it is not expiring.
 fn ends_in(claim: &v1::Claim) -> String {
     let left = claim.ends_in_ms.map(|ms| Duration::from_secs(ms / 1_000));
     left.map_or_else(String::new, |left| {
@@ -15,7 +17,8 @@ fn ends_in(claim: &v1::Claim) -> String {
     })
 }
 
-/// "52s at the latest"
+/// Formats the longest time for which the claim's next pod still has to wait, such as "52s at the
+/// latest".
 fn awaits_in(claim: &v1::Claim) -> String {
     let left = { claim.awaits_ms }.map(|ms| Duration::from_secs(ms.div_ceil(1_000)));
     left.map_or_else(String::new, |left| {
@@ -120,7 +123,7 @@ fn in_cloud(claim: &v1::Claim) -> &'static str {
     }
 }
 
-/// A claim whose workload or namespace is gone.
+/// A claim whose workload or namespace no longer exists.
 #[derive(Debug, serde::Serialize)]
 pub struct Orphan(pub v1::Claim);
 

@@ -1,11 +1,11 @@
-//! Static addresses that a workload's pods share.
+//! Displays claim templates, which define the static addresses that a workload's pods share.
 
 use berth_proto::v1;
 
 use super::Item;
 use crate::output::table;
 
-/// "2 of 5"
+/// Formats how many of the template's slots are in use, such as "2 of 5".
 fn taken(template: &v1::ClaimTemplate) -> String {
     let taken = { template.slots.iter() }.filter(|slot| !slot.holder.is_empty());
     format!("{} of {}", taken.count(), template.slot_count)

@@ -1,4 +1,5 @@
-//! What the leader asks of the cloud, and what the cloud has otherwise than the ledger.
+//! Displays the status of the leader's cloud API calls, and the differences between the cloud and
+//! the ledger.
 
 use berth_proto::v1;
 
@@ -69,7 +70,8 @@ fn trouble(one: &v1::CloudTrouble) -> Vec<String> {
     vec![whose, rests, one.why.clone()]
 }
 
-/// The leader compares once a minute; an older result means that the cloud does not answer.
+/// The age at which a comparison with the cloud counts as outdated. The leader compares once a
+/// minute, so an older result means that the cloud is not responding.
 const OUTDATED_MS: u64 = 180_000;
 
 impl Document for v1::CompareCloudResponse {

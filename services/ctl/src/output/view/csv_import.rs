@@ -1,4 +1,5 @@
-//! What has come of each row of a spreadsheet, or would.
+//! Displays the result of a spreadsheet import: what happened to each row, or would happen in a dry
+//! run.
 
 use serde::Serialize;
 
@@ -6,28 +7,30 @@ use crate::output::listing::Rows;
 use crate::output::table;
 use crate::output::{Document, Format};
 
-/// Of the rows that the text names; other formats have all.
+/// The maximum number of rows or subnets that the text output lists individually. The other formats
+/// list all of them.
 const NAMED_MAX: usize = 50;
 
-/// The cause of a free row. A note sums these rows up, so the text does not name each.
+/// The reason for skipping a row that contains only a free address. The text output does not list
+/// these rows individually, because a note summarizes them.
 pub const FREE_ROW: &str = "it has nothing but an address, which stays free";
 
-/// The answer of `berthctl import csv`.
+/// The result of `berthctl import csv`.
 #[derive(Debug, Serialize)]
 pub struct Report {
-    /// Nothing was to be changed.
+    /// True if this was a dry run, so nothing was changed.
     pub dry_run: bool,
-    /// The ledger has all rows now.
+    /// True if all rows are now in the ledger.
     pub applied: bool,
-    /// At which that is true.
+    /// The ledger revision to which this result refers.
     pub revision: u64,
-    /// How the files were read: columns that are not used, a guessed encoding.
+    /// Notes on how the files were read, such as ignored columns or a guessed encoding.
     pub notes: Vec<String>,
-    /// Which pods will use each subnet that is created.
+    /// The subnets that the import creates, with the pods that will use each.
     pub new_subnets: Vec<NewSubnet>,
-    /// In the files' order.
+    /// The outcome of each row, in the order of the files.
     pub rows: Vec<Row>,
-    /// Decides which warnings go to stderr.
+    /// The output format, which determines the warnings that are printed to stderr.
     #[serde(skip)]
     pub format: Format,
 }
@@ -35,37 +38,40 @@ pub struct Report {
 /// A subnet that the import creates.
 #[derive(Debug, Serialize)]
 pub struct NewSubnet {
-    /// As in its row.
+    /// The subnet's name, as shown in its row of the report.
     pub name: String,
-    /// One for each IP family.
+    /// The subnet's CIDRs, one per IP family.
     pub cidrs: Vec<String>,
-    /// From its row, or from --zone.
+    /// The subnet's zone, from its row or else from `--zone`.
     pub zone: String,
-    /// How many of today's nodes can take addresses from it.
+    /// The number of existing nodes that can take addresses from the subnet.
     pub nodes: usize,
-    /// Which of their pods, in words.
+    /// A description of the pods that will get addresses from the subnet.
     pub used_by: String,
 }
 
-/// One row of a file.
+/// The outcome of importing one row of a file.
 #[derive(Debug, Serialize)]
 pub struct Row {
-    /// As it was named; a sheet follows in brackets.
+    /// The file's name as given on the command line. For a workbook, the sheet's name follows in
+    /// brackets.
     pub file: String,
-    /// As a spreadsheet numbers it.
+    /// The row's number, as a spreadsheet program would show it.
     pub row: usize,
-    /// "subnet", "reservation" or "claim"; empty if the row was not understood.
+    /// What the row describes: "subnet", "reservation" or "claim". Empty if the row could not be
+    /// parsed.
     pub kind: &'static str,
-    /// Its name, CIDR or range.
+    /// The name, CIDR or address range of the object that the row describes.
     pub name: String,
-    /// "create", "change", "keep", "skip", "refuse" or "unchecked".
+    /// What the import does with the row: "create", "change", "keep", "skip", "refuse" or
+    /// "unchecked".
     pub action: String,
-    /// Why it is refused or skipped.
+    /// The reason why the row was refused or skipped.
     pub cause: String,
 }
 
 impl Row {
-    /// Sets the action and its cause.
+    /// Sets the row's action and the reason for it.
     pub fn decide(&mut self, action: &str, cause: String) {
         (self.action, self.cause) = (action.into(), cause);
     }
@@ -91,7 +97,8 @@ impl Report {
         table::columns(&header, ["subnet", "reservation", "claim"].map(line))
     }
 
-    /// Empty without new subnets. Those that pods will use come first.
+    /// Formats the table of new subnets and the pods that will use them, with the used subnets
+    /// first. Returns an empty string if there are no new subnets or the import was refused.
     fn users(&self) -> String {
         if self.new_subnets.is_empty() || !self.holds() {
             return String::new();

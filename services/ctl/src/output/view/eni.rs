@@ -1,4 +1,4 @@
-//! An elastic network interface that Berth has made, or is about to make.
+//! Displays the ENIs (elastic network interfaces) that Berth has created or is about to create.
 
 use berth_proto::v1;
 
@@ -49,7 +49,8 @@ impl Item for v1::Eni {
     }
 }
 
-/// With the first sentence of what is wrong; `berthctl check` has the rest.
+/// Formats the ENI's state, followed by the first sentence of its problem if it has one.
+/// `berthctl check` shows the full message.
 fn state(eni: &v1::Eni) -> String {
     match eni
         .trouble

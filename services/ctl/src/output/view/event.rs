@@ -1,4 +1,4 @@
-//! Event groups: what each command changed.
+//! Displays history events. Each event lists the changes that one command made to the ledger.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -8,7 +8,8 @@ use crate::output::listing::Rows;
 use crate::output::{Document, table};
 use crate::time::{Moment, zone};
 
-/// Scripts read CSV by position, so new columns go to the end.
+/// The columns of the history. New columns must be added at the end, because scripts read CSV by
+/// position.
 const HEADER: &[&str] = &[
     "REVISION",
     "TIME",
@@ -34,42 +35,48 @@ const HEADER: &[&str] = &[
     "VSWITCH",
     "CLAIM",
 ];
+/// The number of leading columns of `HEADER` that the default table shows.
 const TABLE_COLUMNS: usize = 8;
-/// The cause of a [`standing_event`].
+/// The cause of the synthetic events that [`standing_event`] creates for the holders at the start
+/// of a period.
 const STANDING: &str = "standing";
-/// A terminal of 100 columns is common; what is longer stands on lines of its own.
+/// The maximum width of a change on a single line, chosen to fit a common terminal. A longer change
+/// is split across several lines.
 const LINE_CHARACTERS: usize = 100;
-/// A brief table cuts longer lines, such as a list of hundreds of reservations.
+/// The length at which lines are truncated without `--verbose`. A line can be very long, for
+/// example if it lists hundreds of reservations.
 const BRIEF_CHARACTERS_MAX: usize = 600;
-/// Between two columns.
+/// The number of spaces between two columns.
 const COLUMN_GAP: usize = 2;
-/// What a brief table lacks.
+/// The note that tells the user that internal bookkeeping events were hidden.
 pub const BOOKKEEPING: &str = "internal bookkeeping is hidden, such as request IDs and changes of warm addresses; add --verbose to show it";
 
-/// `{"events": [...], "older_exist": false, "revision": 12}`
+/// The result of `berthctl history`. Its JSON has the form `{"events": [...], "older_exist": false,
+/// "revision": 12}`.
 #[derive(Debug, Default, Serialize)]
 pub struct Events {
-    /// Oldest first.
+    /// The server's response, with the events ordered oldest first.
     #[serde(flatten)]
     pub answer: v1::ListHistoryResponse,
-    /// The start of the period, if `standing` is known.
+    /// The start of the queried period. Set only together with `standing`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
-    /// Who already held an address then.
+    /// The pods, claims and reservations that already held an address at the start of the period.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub standing: Option<Vec<v1::Holding>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hints: Vec<String>,
-    /// What it lacks of those holders.
+    /// Notes about which of the holders at the start of the period are missing from the result.
     #[serde(skip)]
     pub left_out: Vec<String>,
-    /// In a table only rows of this kind and key are shown: the one thing that was asked for.
+    /// The kind and key of the single object that the user asked about. If set, a table shows only
+    /// the changes to that object.
     #[serde(skip)]
     pub only: Option<(&'static str, String)>,
-    /// A table leaves out the rows that only keep the books.
+    /// True if a table should omit the changes that are only internal bookkeeping.
     #[serde(skip)]
     pub is_brief: bool,
-    /// Nothing before this wall time was asked for, ms since 1970.
+    /// The start of the queried period, in milliseconds since 1970.
     #[serde(skip)]
     pub since_wall_ms: u64,
 }
@@ -77,13 +84,15 @@ pub struct Events {
 // === impl Events ===
 
 impl Events {
-    /// The rows of one event that are shown; all of them if none is of what was asked for.
+    /// Returns the changes of `event` that should be displayed. If the filtering would hide all of
+    /// them, all are shown.
     fn shown<'a>(&self, event: &'a v1::EventGroup) -> Vec<&'a v1::RowChange> {
         let has_address = event.changes.iter().any(|change| change.kind == "address");
         let wanted = |change: &&v1::RowChange| match (&self.only, change.kind.as_str()) {
             (Some((kind, key)), _) => change.kind == *kind && change.key == *key,
             (None, "tombstone" | "request") => !self.is_brief,
-            // The address's row names pod and node too.
+            // Hide an allocation change in brief output if the event also has an address change,
+            // which already names the pod and the node.
             (None, "allocation") => !(self.is_brief && has_address),
             (None, _) => true,
         };
@@ -94,18 +103,19 @@ impl Events {
         shown
     }
 
-    /// The rows of the holders at the start, and the real events.
+    /// Splits the events into the synthetic ones for the holders at the start of the period, and
+    /// the real ones.
     fn split(&self) -> (&[v1::EventGroup], &[v1::EventGroup]) {
         let groups = &self.answer.groups;
         groups.split_at(groups.partition_point(|group| group.cause == STANDING))
     }
 
-    /// Whether it has neither an event nor a holder.
+    /// Returns true if there are neither events nor holders at the start of the period.
     pub fn is_empty(&self) -> bool {
         self.answer.groups.is_empty() && self.standing.as_ref().is_none_or(Vec::is_empty)
     }
 
-    /// Whether an event or a row is left out as bookkeeping.
+    /// Returns true if any event or change is hidden as internal bookkeeping.
     pub fn hides(&self) -> bool {
         let is_cut = |event: &v1::EventGroup| self.shown(event).len() < event.changes.len();
         self.answer.hidden_events > 0 || self.is_brief && self.answer.groups.iter().any(is_cut)
@@ -217,7 +227,8 @@ impl Document for Events {
     }
 }
 
-/// The next events of `history --follow`. A line for each change lets `grep` work on them.
+/// A batch of new events for `berthctl history --follow`. It prints one line per change, so that
+/// the output works with `grep`.
 #[derive(Debug, Serialize)]
 pub struct Followed(pub Events);
 
@@ -248,7 +259,9 @@ impl Document for Followed {
     }
 }
 
-/// A holder at the start of a period, as a row among the events. Its revision, cause and kind are those of no real event.
+/// Creates a synthetic event for a pod, claim or reservation that held an address at the `start` of
+/// the period, so that it can be listed among the real events. Its revision, cause and kind never
+/// occur in a real event.
 pub fn standing_event(one: &v1::Holding, start: Moment) -> v1::EventGroup {
     let holder = holding::holder(one);
     let after = match one.kind.as_str() {
@@ -281,7 +294,8 @@ pub fn standing_event(one: &v1::Holding, start: Moment) -> v1::EventGroup {
     }
 }
 
-/// "3 subnets, 40 reservations", if the event is the summary of an import.
+/// If `event` is the summary of an import, returns its counts, such as "3 subnets, 40
+/// reservations".
 fn imported(event: &v1::EventGroup) -> Option<&str> {
     let summary = event.changes.first().filter(|_| event.cause == "import")?;
     Some(&summary.after)
@@ -294,7 +308,8 @@ fn clipped(line: String) -> String {
     }
 }
 
-/// Revision, time, and what was done by whom and why.
+/// Returns the cells of an event's first line: its revision, its time, and what was done by whom
+/// and why.
 fn first_line(event: &v1::EventGroup) -> [String; 3] {
     if event.cause == STANDING {
         let what = "already there at the start of the period";
@@ -310,7 +325,8 @@ fn first_line(event: &v1::EventGroup) -> [String; 3] {
     [event.revision.to_string(), time, what]
 }
 
-/// The row, and what became of it: on one line where that fits.
+/// Formats one change as the changed object with its old and new values. Uses a single line if it
+/// fits.
 fn change_lines(change: &v1::RowChange, indent: usize) -> Vec<String> {
     let row = format!("{:indent$}{} {}:", "", change.kind, shortened(&change.key));
     let became = match (change.before.as_str(), change.after.as_str()) {
@@ -327,7 +343,7 @@ fn change_lines(change: &v1::RowChange, indent: usize) -> Vec<String> {
     std::iter::once(row).chain(below).collect()
 }
 
-/// The widest of each column but the last.
+/// Returns the widths of the first two columns.
 fn widths(rows: impl Iterator<Item = [String; 3]>) -> [usize; 2] {
     rows.fold([0, 0], |[revision, time], row| {
         [revision.max(row[0].len()), time.max(row[1].len())]
@@ -339,12 +355,15 @@ fn aligned(row: &[String; 3], [revision, time]: [usize; 2]) -> String {
     format!("{first:revision$}  {second:time$}  {rest}")
 }
 
-/// A container's 64 hex digits would leave no room for anything else; twelve are what people compare.
+/// Abbreviates the container IDs in `key` from 64 hex digits to 12. That leaves room for the rest
+/// of the line, and is enough to compare IDs.
 fn shortened(key: &str) -> String {
+    /// The number of digits of a container ID to display.
     const SHOWN: usize = 12;
     let is_id =
         |part: &str| part.len() > 2 * SHOWN && part.bytes().all(|byte| byte.is_ascii_hexdigit());
-    // Ids may be counted up, so the end tells them apart as well as the beginning.
+    // Keep both the start and the end of the ID, because sequentially generated IDs differ only at
+    // the end.
     let short = |part: &str| format!("{}…{}", &part[..SHOWN / 2], &part[part.len() - SHOWN / 2..]);
     let parts = key.split('/').map(|part| {
         if is_id(part) {

@@ -1,4 +1,4 @@
-//! What is known of one pod.
+//! Displays the result of `berthctl explain`, which describes the state of one pod.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -6,12 +6,12 @@ use serde::Serialize;
 use super::Item;
 use crate::output::Document;
 
-/// A pod's allocations, claim, and the sentences that explain them.
+/// A pod's allocations and claim, with messages that explain its state.
 #[derive(Debug, Serialize)]
 pub struct Explanation {
-    /// "namespace/name".
+    /// The pod, as "namespace/name".
     pub pod: String,
-    /// What the leader says.
+    /// The leader's explanation of the pod's state.
     #[serde(flatten)]
     pub answer: v1::ExplainPodResponse,
 }

@@ -1,13 +1,13 @@
-//! What is left to say when all facts have been reported.
+//! Displays the summary that `berthctl facts report` prints when it finishes.
 
 use serde::Serialize;
 
 use crate::output::Document;
 
-/// `{"lines": 12}`
+/// The result of `berthctl facts report`. Its JSON has the form `{"lines": 12}`.
 #[derive(Debug, Serialize)]
 pub struct Reported {
-    /// Lines read, every one of them acknowledged.
+    /// The number of non-empty input lines, all of which the leader has acknowledged.
     pub lines: u64,
 }
 

@@ -1,16 +1,18 @@
-//! Findings, and their acknowledgements.
+//! Displays findings (the problems that the servers have detected) and their acknowledgements.
 
 use berth_proto::v1;
 
 use super::{Item, moment};
 use crate::output::Document;
 
-/// A severity of a later release counts as an error. Servers before 0.5.0 give none.
+/// Returns true if the problem is an error. An unknown severity from a newer release counts as an
+/// error. An empty one does not, because servers before 0.5.0 send no severity.
 pub fn is_error(finding: &v1::Trouble) -> bool {
     !["", "warning", "note"].contains(&finding.severity.as_str())
 }
 
-/// The message, after the subject if it does not name that itself.
+/// Returns the problem's message, prefixed with the node or NetworkPolicy that it concerns if the
+/// message does not name that itself.
 pub fn sentence(finding: &v1::Trouble) -> String {
     let v1::Trouble { name, message, .. } = finding;
     if finding.from_agent {

@@ -1,4 +1,4 @@
-//! Who has called whom, and who was behind a node's address.
+//! Displays recorded network connections, and the pods that may have been behind a node's address.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -26,10 +26,11 @@ const HEADER: &[&str] = &[
     "FROM_NODE",
     "TO_NODE",
 ];
-/// The JSON's fields that [`HEADER`] lacks.
+/// The JSON fields that `-o wide` shows in addition to the columns in [`HEADER`].
 const WIDE_FIELDS: &str = "destination.cluster destination.kind destination.namespace destination.pod \
     source.cluster source.kind source.namespace source.pod open";
-/// Scripts read CSV by position, so the fields that repeat a column stay, and new ones go to the end.
+/// The JSON fields that CSV output has after the columns in `HEADER`. Scripts read CSV by position,
+/// so fields that duplicate a column must stay, and new ones must be added at the end.
 const CSV_FIELDS: &str = "destination.address destination.cluster destination.kind destination.namespace \
     destination.node destination.pod destination.workload source.address source.cluster source.kind \
     source.namespace source.node source.pod source.workload open";
@@ -38,12 +39,13 @@ const TABLE: &[&str] = &[
 ];
 const RETENTION: &[&str] = &["NODE", "OLDEST"];
 
-/// The flows of a period.
+/// The network connections that were recorded during a period.
 #[derive(Debug, Serialize)]
 pub struct Flows {
-    /// The latest first.
+    /// The connections, with the most recent first.
     pub items: Vec<v1::Flow>,
-    /// The period as it was understood. An end that `--until` gave is not included.
+    /// The start of the period, as it was interpreted. The field `until` is its end, which is
+    /// exclusive if it came from `--until`.
     pub since: String,
     pub until: String,
     pub gaps: Vec<v1::FlowGap>,
@@ -103,7 +105,7 @@ impl Document for Flows {
     }
 }
 
-/// The time of each node's oldest record.
+/// The result of `berthctl flows --retention`: the time of each node's oldest recorded connection.
 #[derive(Debug, Serialize)]
 pub struct Retention {
     pub items: Vec<v1::FlowRetention>,
@@ -162,7 +164,8 @@ fn cells(flow: &v1::Flow) -> Vec<String> {
     ]
 }
 
-/// The pod, the workload or the node; else the address.
+/// Returns the name to display for one end of a connection: its pod, workload or node, or else its
+/// address.
 fn name(end: &v1::FlowEnd) -> String {
     match [&end.pod, &end.workload]
         .into_iter()
@@ -174,7 +177,8 @@ fn name(end: &v1::FlowEnd) -> String {
     }
 }
 
-/// One sentence about a node's address, and below it a table if several candidates are left.
+/// Describes who may have used a node's `address`. Returns one sentence, followed by a table if
+/// there are several candidates.
 pub fn callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
     let candidates = callers.candidates.iter();
     let candidates =
@@ -209,7 +213,8 @@ pub fn callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
     )
 }
 
-/// The pods that may have been behind an egress claim's address.
+/// Describes which pods may have used an egress claim's `address`. Returns one sentence, followed
+/// by a table unless a single pod was identified.
 pub fn egress_callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
     let candidates = callers.candidates.iter();
     let pods = Vec::from_iter(

@@ -1,4 +1,4 @@
-//! Who holds, or held, one address.
+//! Displays the result of `berthctl whohas` for a single address.
 
 use berth_proto::json::state_name;
 use berth_proto::v1;
@@ -10,15 +10,16 @@ use crate::output::Document;
 use crate::output::table;
 use crate::time::{Moment, zone};
 
-/// The state of one address at one moment.
+/// The state of one address at one point in time.
 #[derive(Debug, Serialize)]
 pub struct Holder {
-    /// The moment asked for; null = now.
+    /// The time that the user asked about, or `None` for the present.
     pub at: Option<String>,
-    /// What the leader says.
+    /// The server's answer about the address's state and holder.
     #[serde(flatten)]
     pub answer: v1::WhoHasResponse,
-    /// Why flows could not narrow the callers behind a node's address.
+    /// The gaps in the recorded connections that prevented narrowing down which pod used a node's
+    /// address.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<v1::FlowGap>,
 }
@@ -26,7 +27,7 @@ pub struct Holder {
 // === impl Holder ===
 
 impl Holder {
-    /// The answer for the moment `at`.
+    /// Wraps the server's `answer` for the time `at`.
     pub fn new(answer: v1::WhoHasResponse, at: Option<Moment>) -> Self {
         let at = at.map(Moment::rfc3339);
         Self {

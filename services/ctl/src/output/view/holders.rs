@@ -1,4 +1,4 @@
-//! Who holds, or held, the addresses of a range: a line each.
+//! Displays the result of `berthctl whohas` for a range, with one line per address.
 
 use berth_proto::json::state_name;
 use berth_proto::v1;
@@ -9,7 +9,8 @@ use super::{Item, List, holding, moment};
 use crate::output::listing::Rows;
 use crate::output::{Document, table};
 
-/// The plain table also names last holders. They stay out of HOLDER, which scripts take for the present one.
+/// The states of the addresses in a range. The default table adds a LAST HOLDER column. Previous
+/// holders are kept out of the HOLDER column, because scripts treat that as the current holder.
 #[derive(Debug, Serialize)]
 pub struct Holders(pub List<v1::WhoHasResponse>);
 

@@ -1,4 +1,4 @@
-//! Who held which address from when to when.
+//! Displays holdings: which pod, claim or reservation held an address, and from when to when.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -8,7 +8,8 @@ use crate::output::listing::Rows;
 use crate::output::{Document, table};
 use crate::time::zone;
 
-/// All fields are named, so that every CSV has the same columns, also an empty one.
+/// The columns of the list of holdings. All fields are listed explicitly, so that CSV output always
+/// has the same columns, even if it is empty.
 const HEADER: &[&str] = &[
     "ADDRESS",
     "KIND",
@@ -32,16 +33,18 @@ const HEADER: &[&str] = &[
     "ENDED_BY",
     "END_REVISION",
 ];
+/// The number of leading columns of `HEADER` that the default table shows.
 const TABLE_COLUMNS: usize = 8;
 
-/// The holdings that overlap a period.
+/// The result of `berthctl holdings`: who held which address at any time during a period.
 #[derive(Debug, Default, Serialize)]
 pub struct Holdings {
     pub items: Vec<v1::Holding>,
-    /// The period as it was understood; null = no bound.
+    /// The start of the period, as it was interpreted, or `None` if it is unbounded. The field
+    /// `until` is its end.
     pub since: Option<String>,
     pub until: Option<String>,
-    /// Null = nothing was deleted.
+    /// The time from which the history is still kept, or `None` if no history has been deleted.
     pub kept_since: Option<String>,
     pub gaps: Vec<v1::HistoryGap>,
     pub revision: u64,
@@ -122,7 +125,7 @@ fn cells(one: &v1::Holding) -> Vec<String> {
     cells
 }
 
-/// The name of the pod, claim, owner or node.
+/// Returns the name of the pod, claim, reservation owner or node that held the address.
 pub fn holder(one: &v1::Holding) -> String {
     match one.kind.as_str() {
         "claim" => one.claim.clone(),
@@ -133,13 +136,14 @@ pub fn holder(one: &v1::Holding) -> String {
     }
 }
 
-/// A time, or "before" one.
+/// Formats the time at which the holder got the address. It is prefixed with "before" if the exact
+/// time is earlier and unknown.
 pub fn beginning(one: &v1::Holding) -> String {
     let before = if one.began_earlier { "before " } else { "" };
     format!("{before}{}", moment(one.from_wall_ms))
 }
 
-/// A server's sentence, with its times in the reader's zone.
+/// Converts the timestamps in a message from the server to the user's time zone.
 pub fn with_local_times(sentence: &str) -> String {
     let word = |word: &str| {
         let time = word.trim_end_matches([',', ';', ':', '.']);

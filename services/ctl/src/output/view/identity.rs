@@ -1,4 +1,4 @@
-//! A caller's identity, and what is revoked of it.
+//! Displays a client's identity, and which of its certificates are revoked.
 
 use berth_proto::v1;
 

@@ -1,60 +1,61 @@
-//! What became of another plugin's addresses.
+//! Displays the result of `berthctl import host-local`, with the outcome for each address.
 
 use serde::Serialize;
 
 use crate::output::Document;
 use crate::output::table;
 
-/// `{"dry_run": false, "conflicts": 0, "addresses": [...]}`
+/// The result of an import from host-local. Its JSON has the form `{"dry_run": false, "conflicts":
+/// 0, "addresses": [...]}`.
 #[derive(Debug, Serialize)]
 pub struct Import {
-    /// Nothing was changed.
+    /// True if this was a dry run, so nothing was changed.
     pub dry_run: bool,
-    /// How many somebody else has, or may get.
+    /// The number of addresses that another pod already has or may get.
     pub conflicts: usize,
-    /// Each of them.
+    /// The outcome for each address.
     #[serde(rename = "addresses")]
     pub taken: Vec<Taken>,
 }
 
-/// One address of the import, and what became of it.
+/// One address that the import found, and its outcome.
 #[derive(Debug, Serialize)]
 pub struct Taken {
-    /// "10.0.3.7"
+    /// The IP address, such as "10.0.3.7".
     pub address: String,
-    /// The CNI network that a DEL will name.
+    /// The name of the CNI network, which the container runtime will use in its DEL.
     pub network: String,
     pub container_id: String,
-    /// In that container.
+    /// The name of the interface inside the container.
     pub interface: String,
-    /// "shop/web-0"; null if the runtime has not written it down.
+    /// The pod, such as "shop/web-0". `None` if the container runtime's cache does not name it.
     pub pod: Option<String>,
-    /// What became of it.
+    /// What the import did with the address.
     pub outcome: Outcome,
-    /// Why; null if there is nothing to say.
+    /// An explanation of the outcome, if one is needed.
     pub reason: Option<String>,
 }
 
-/// What became of an address.
+/// What an import did with one address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// It is its container's in Berth too, now or since an earlier import.
+    /// Berth has assigned the address to its container, either now or in an earlier import.
     Adopted,
-    /// It would be.
+    /// The address would be adopted, but this is a dry run.
     ToAdopt,
-    /// Berth would not give it out anyway.
+    /// The address is excluded or outside all vSwitches, so Berth would never assign it.
     Outside,
-    /// Its container is no more: it is free.
+    /// The container no longer exists, so the address stays free.
     LeftOver,
-    /// Somebody else has it, or may get it.
+    /// Another pod already has the address, or may get it.
     Conflict,
 }
 
 // === impl Import ===
 
 impl Import {
-    /// Of nothing yet.
+    /// Creates an empty result.
     pub fn new(dry_run: bool) -> Self {
         Self {
             dry_run,
@@ -63,7 +64,7 @@ impl Import {
         }
     }
 
-    /// What became of some more.
+    /// Adds the outcomes of more addresses, and updates the number of conflicts.
     pub fn extend(&mut self, taken: Vec<Taken>) {
         self.taken.extend(taken);
         self.conflicts = self.count(Outcome::Conflict);

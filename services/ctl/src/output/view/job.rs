@@ -1,4 +1,4 @@
-//! Cloud calls that are under way for one ENI.
+//! Displays cloud jobs. A job is a series of cloud API calls that is in progress for one ENI.
 
 use berth_proto::v1;
 

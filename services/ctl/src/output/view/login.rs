@@ -1,4 +1,4 @@
-//! What somebody knows who has just logged in.
+//! Displays the result of `berthctl login`, with instructions for using the new certificate.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,18 +7,19 @@ use serde::Serialize;
 
 use crate::output::Document;
 
-/// `{"name": "admin/eve", "valid_seconds": 43200, "folder": "/eve/.config/berth", "namespace": "berth", "endpoints": []}`
+/// The result of a successful login: the user's identity, where its certificate is stored, and how
+/// to reach the servers.
 #[derive(Debug, Serialize)]
 pub struct LoggedIn {
-    /// As the history shows it.
+    /// The user's identity as it appears in the history, such as "admin/eve".
     pub name: String,
-    /// From now on.
+    /// The certificate's remaining lifetime in seconds.
     pub valid_seconds: u64,
-    /// Where the certificate is.
+    /// The directory in which the certificate was saved.
     pub folder: PathBuf,
-    /// Where Berth runs.
+    /// The Kubernetes namespace in which Berth runs.
     pub namespace: String,
-    /// The servers, for whoever is in the cluster's network.
+    /// The servers' endpoints, which are reachable from within the cluster's network.
     pub endpoints: Vec<String>,
 }
 

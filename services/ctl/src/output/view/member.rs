@@ -1,4 +1,4 @@
-//! Who takes part in the cluster.
+//! Displays the members of the Raft cluster, and changes to the membership.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -7,27 +7,27 @@ use crate::output::Document;
 use crate::output::listing::Rows;
 use crate::output::table;
 
-/// What to start to get a new member.
+/// The instructions for starting a new server so that it joins the cluster.
 #[derive(Debug, Serialize)]
 pub struct Joining {
-    /// The new one's name.
+    /// The new member's name.
     pub name: String,
-    /// Whose peer endpoint is named.
+    /// The peer endpoint that the new server should join, which is the leader's.
     pub join: String,
-    /// The command's words.
+    /// The `berthd` command to run, as a list of arguments.
     pub command: Vec<String>,
-    /// How many vote now.
+    /// The current number of voting members.
     pub voters: usize,
 }
 
-/// A change that is made.
+/// The result of a completed change to the cluster's membership.
 #[derive(Debug, Serialize)]
 pub struct Changed {
-    /// "promoted", "removed", "replaced".
+    /// What happened to the member: "promoted", "removed" or "replaced".
     pub done: &'static str,
-    /// Who, as it was named.
+    /// The member's name or ID, as the user gave it.
     pub member: String,
-    /// Who takes part now.
+    /// The cluster's members after the change.
     #[serde(flatten)]
     pub answer: v1::ChangeMemberResponse,
 }
@@ -100,7 +100,7 @@ fn voters(members: &[v1::Member]) -> Vec<&str> {
 // === impl Joining ===
 
 impl Joining {
-    /// Beside those that are there.
+    /// Builds the command with which a new server called `name` joins the existing `members`.
     pub fn new(name: String, learner: bool, members: &v1::ListMembersResponse) -> Self {
         let leader = |member: &&v1::Member| member.id == members.leader_id;
         let leader = members.members.iter().find(leader);

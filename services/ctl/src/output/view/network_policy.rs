@@ -1,4 +1,4 @@
-//! What NetworkPolicies allow, and what they have denied.
+//! Displays whether NetworkPolicies allow a connection, and the connections that they have denied.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +10,12 @@ use crate::output::Document;
 use crate::output::listing::Rows;
 use crate::output::table;
 
-/// Recent denials.
+/// The connections that NetworkPolicies have recently denied.
 #[derive(Debug, Serialize)]
 pub struct DenialList {
-    /// Newest first.
+    /// The denied connections, newest first.
     pub items: Vec<v1::Denial>,
-    /// Older ones that the leader had no room for.
+    /// The number of older records that the leader has discarded for lack of space.
     pub dropped: u64,
 }
 

@@ -1,4 +1,4 @@
-//! A node, its limits and its use.
+//! Displays a node with its limits and its address usage.
 
 use berth_proto::v1;
 

@@ -1,4 +1,4 @@
-//! What was found in a plan.
+//! Displays the problems that `berthctl plan check` found in a planned network layout.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -6,17 +6,17 @@ use serde::Serialize;
 use crate::output::Document;
 use crate::output::table;
 
-/// Everything that was found.
+/// The result of `berthctl plan check`.
 #[derive(Debug, Serialize)]
 pub struct Findings {
-    /// Whether nothing was refused.
+    /// True if the plan has no problem with the severity "refused".
     pub holds: bool,
-    /// Empty if all goes together.
+    /// The problems found in the plan. The list is empty if the plan is valid.
     #[serde(flatten)]
     pub answer: v1::ValidatePlanResponse,
 }
 
-/// The severity of what has to be changed.
+/// The severity of a problem that must be fixed before the plan can work.
 const REFUSED: &str = "refused";
 
 // === impl Findings ===

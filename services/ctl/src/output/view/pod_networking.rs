@@ -1,4 +1,5 @@
-//! A PodNetworking, whom it reaches, and which one a pod has.
+//! Displays PodNetworking rules, the pods that they apply to, and which rule applies to a given
+//! pod.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -7,22 +8,25 @@ use super::{Item, yes_or_no};
 use crate::output::Document;
 use crate::output::table;
 
-/// A rule as a dry run gives it: nothing was changed.
+/// The result of a dry run of `berthctl policy set`: the rule as it would be, without having been
+/// saved.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
 pub struct Tried(pub v1::PodNetworking);
 
-/// Which rule a pod has, and why not the others.
+/// The result of `berthctl policy match`: which PodNetworking rule applies to a pod, and why the
+/// others do not.
 #[derive(Debug, Serialize)]
 pub struct Match {
-    /// "namespace/name".
+    /// The pod, as "namespace/name".
     pub pod: String,
-    /// What the leader says.
+    /// The leader's result of matching the pod against all rules.
     #[serde(flatten)]
     pub answer: v1::MatchPodResponse,
 }
 
-/// What a selector leaves open is said too.
+/// Formats a rule's pod or namespace selector. An absent or empty selector is shown as "all", or as
+/// "none" if the rule selects no pods at all.
 fn selected(rule: &v1::PodNetworking, selector: &Option<String>) -> String {
     let is_selected = rule.pod_selector.is_some() || rule.namespace_selector.is_some();
     match selector.as_deref() {
@@ -33,7 +37,7 @@ fn selected(rule: &v1::PodNetworking, selector: &Option<String>) -> String {
     .to_owned()
 }
 
-/// "fixed, ttl=10m"
+/// Formats a rule's allocation type and release policy, such as "fixed, ttl=10m".
 fn addresses(rule: &v1::PodNetworking) -> String {
     match rule.release.as_str() {
         "" => rule.allocation_type.clone(),
@@ -67,7 +71,8 @@ fn reached(reach: &v1::PodReach) -> String {
     format!("{applies} of {pods} pods (its selectors match {selected}){named}")
 }
 
-/// Empty if no pod is outside, which leaves the line out.
+/// Describes how many of the rule's pods currently have a different vSwitch or security groups than
+/// it specifies. Returns an empty string if there are none, which omits the line.
 fn outside(reach: &v1::PodReach) -> String {
     match reach.outside {
         0 => String::new(),

@@ -1,4 +1,5 @@
-//! What was seen of all replicas, and what it says together.
+//! Collects the servers' answers during `berthctl check`, and derives the problems from comparing
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -6,26 +7,31 @@ use berth_proto::v1;
 
 use super::{CheckReport, IF_DIVERGED, ReplicaCheck};
 
-/// Answers gathered until every replica has been seen at an index where another was seen too.
+/// The answers collected from the servers during one check. Ledgers can only be compared at the
+/// same log index, so answers are collected until every server has been seen at an index in common
+/// with the first one.
 #[derive(Debug, Default)]
 pub struct Observations {
-    /// Index → endpoint → what it said there.
+    /// Maps each log index and endpoint to the ledger digest and history hash that the server
+    /// reported at that index.
     by_index: BTreeMap<u64, BTreeMap<String, (String, String)>>,
     last: BTreeMap<String, ReplicaCheck>,
     silent: BTreeMap<String, String>,
-    /// Endpoint → what it says of leader and term.
+    /// Maps each endpoint to the Raft role, term and revision that the server reported.
     standing: BTreeMap<String, Standing>,
-    /// The revision of a read through a quorum, or why there was none.
+    /// The revision that a quorum read returned, or the error if it failed.
     read: Option<Result<u64, String>>,
-    /// Endpoint → hash of its history at one revision, or why there was none.
+    /// Maps each endpoint to a revision, and to the server's history hash at that revision or the
+    /// error from fetching it.
     hashes: BTreeMap<String, (u64, Result<String, String>)>,
-    /// Sandboxes with other addresses than the ledger has, pods with others than they should, and nodes with two machines; a sentence each.
+    /// Messages about problems with pods and nodes, such as a sandbox whose addresses differ from
+    /// the ledger, or two machines with one node name.
     differing: Vec<String>,
-    /// See [`CheckReport::notes`].
+    /// Messages about possible problems that the check cannot confirm. See [`CheckReport::notes`].
     notes: Vec<String>,
 }
 
-/// What a replica says of itself.
+/// The Raft state that a server reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Standing {
     pub(super) member: u64,
@@ -52,7 +58,8 @@ impl Observations {
         self.last.insert(endpoint.to_owned(), check);
     }
 
-    /// How a replica stands; before the read.
+    /// Records a server's Raft state. This must be fetched before the quorum read, whose revision
+    /// is compared with it.
     pub fn stands(&mut self, endpoint: &str, status: &v1::ClusterStatusResponse) {
         let standing = Standing {
             member: status.member_id,
@@ -63,29 +70,30 @@ impl Observations {
         self.standing.insert(endpoint.to_owned(), standing);
     }
 
-    /// A read through a quorum was true at this revision.
+    /// Records the revision that the quorum read returned.
     pub fn read_at(&mut self, revision: u64) {
         self.read = Some(Ok(revision));
     }
 
-    /// Nobody answered a read through a quorum.
+    /// Records that the quorum read failed, and why.
     pub fn no_read(&mut self, why: String) {
         self.read = Some(Err(why));
     }
 
-    /// The hash of a replica's history at the revision that is compared.
+    /// Records a server's history hash at the revision that is being compared.
     pub fn hashed(&mut self, endpoint: &str, revision: u64, chain: String) {
         self.hashes
             .insert(endpoint.to_owned(), (revision, Ok(chain)));
     }
 
-    /// A replica that has no such hash.
+    /// Records that a server could not return its history hash at `revision`, and why.
     pub fn not_hashed(&mut self, endpoint: &str, revision: u64, why: String) {
         self.hashes
             .insert(endpoint.to_owned(), (revision, Err(why)));
     }
 
-    /// Where a node's agent sees other addresses in a sandbox than it was given.
+    /// Records that a node's agent found different addresses in a sandbox than Berth assigned to
+    /// it.
     pub fn differs(&mut self, node: &str, difference: &v1::AddressDifference) {
         let key = difference.attachment.clone().unwrap_or_default();
         let pod = difference.pod.clone().unwrap_or_default();
@@ -105,12 +113,12 @@ impl Observations {
         ));
     }
 
-    /// What is wrong with a pod's address or a node, in a sentence.
+    /// Records a message about a problem with a pod or node, which makes the check fail.
     pub fn warned(&mut self, warning: &str) {
         self.differing.push(warning.to_owned());
     }
 
-    /// A second machine uses a node's name.
+    /// Records that a second machine is using a node's name.
     pub fn is_doubled(&mut self, node: &v1::Session, other: &v1::OtherMachine) {
         let (name, boot) = (&node.node, &node.boot_id);
         let ago = other.heard_ms_ago / 1_000;
@@ -125,7 +133,8 @@ impl Observations {
         ));
     }
 
-    /// A pod with the address that its node's bridge takes for itself.
+    /// Records that a pod has the address that its node's bridge uses, or would use, as the
+    /// gateway.
     pub fn takes_gateway(&mut self, vswitch: &str, taken: &v1::GatewayTaken) {
         let row = taken.allocation.clone().unwrap_or_default();
         let pod = row.pod.unwrap_or_default();
@@ -147,17 +156,18 @@ impl Observations {
         }
     }
 
-    /// No answer.
+    /// Records that a server did not answer, and why.
     pub fn missed(&mut self, endpoint: &str, why: String) {
         self.silent.insert(endpoint.to_owned(), why);
     }
 
-    /// Whether each replica that answers has been compared with the first of them.
+    /// Returns true if every server that answered has been compared with the first one, so that
+    /// polling can stop.
     pub fn is_enough(&self) -> bool {
         self.not_compared().is_empty()
     }
 
-    /// Replicas never seen at an index where the first one was seen.
+    /// Returns the servers that have never been seen at the same log index as the first server.
     fn not_compared(&self) -> Vec<&str> {
         let mut names = self.last.keys();
         let Some(first) = names.next() else {
@@ -192,7 +202,7 @@ impl Observations {
         findings
     }
 
-    /// R1: no term has two leaders.
+    /// Checks rule R1: no Raft term has two leaders. Returns a message for each violation.
     fn leaders(&self) -> Vec<String> {
         let mut leaders: BTreeMap<u64, &str> = BTreeMap::new();
         let mut findings = Vec::new();
@@ -208,7 +218,8 @@ impl Observations {
         findings
     }
 
-    /// R9: a read sees what was applied anywhere before it was asked; R11: somebody answers it.
+    /// Checks that the quorum read succeeded (rule R11), and that it saw everything that any server
+    /// had applied before (rule R9). Returns a message if not.
     fn reads(&self) -> Option<String> {
         let newest = self
             .standing
@@ -229,7 +240,8 @@ impl Observations {
         }
     }
 
-    /// H3: at one revision all histories have one hash.
+    /// Checks rule H3: all servers' histories have the same hash at the same revision. Returns a
+    /// message for each violation.
     fn histories(&self) -> Vec<String> {
         let mut findings = Vec::new();
         let mut first: Option<(&str, &str)> = None;
@@ -249,7 +261,7 @@ impl Observations {
         findings
     }
 
-    /// The verdict over all that was seen.
+    /// Evaluates all collected answers, and builds the check's report.
     pub fn report(self) -> CheckReport {
         let mut findings = self.leaders();
         findings.extend(self.differences());

@@ -1,4 +1,5 @@
-//! What is wrong and can be mended, and what came of it.
+//! Displays the result of `berthctl check --repair`: the inconsistencies in the ledger, and whether
+//! each was repaired.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -6,35 +7,35 @@ use serde::Serialize;
 use crate::output::Document;
 use crate::output::table;
 
-/// All findings.
+/// The result of `berthctl check --repair`.
 #[derive(Debug, Serialize)]
 pub struct Repairs {
-    /// Nothing was changed.
+    /// True if this was a dry run, so nothing was changed.
     pub dry_run: bool,
-    /// In the order in which they were, or would be, mended.
+    /// The inconsistencies, in the order in which they were (or would be) repaired.
     pub findings: Vec<Mended>,
-    /// The revision at which they were found.
+    /// The ledger revision at which the inconsistencies were found.
     pub revision: u64,
 }
 
-/// One finding.
+/// One inconsistency in the ledger, and the outcome of repairing it.
 #[derive(Debug, Serialize)]
 pub struct Mended {
-    /// What is wrong, and what mending it does.
+    /// A description of the inconsistency and of its repair.
     #[serde(flatten)]
     pub finding: v1::Finding,
-    /// "planned", "done" or "refused".
+    /// The state of the repair: "planned", "done" or "refused".
     pub state: &'static str,
-    /// Why it was refused.
+    /// The server's error message, if it refused the repair.
     pub reason: Option<String>,
-    /// The revision of its end.
+    /// The ledger revision at which the repair was applied, if it was.
     pub revision: Option<u64>,
 }
 
 // === impl Mended ===
 
 impl Mended {
-    /// Not tried yet.
+    /// Creates a repair that has not been attempted yet.
     pub fn planned(finding: v1::Finding) -> Self {
         Self {
             finding,
@@ -44,13 +45,13 @@ impl Mended {
         }
     }
 
-    /// It is mended.
+    /// Marks the repair as applied at `revision`.
     pub fn done(&mut self, revision: u64) {
         self.state = "done";
         self.revision = Some(revision);
     }
 
-    /// The ledger would not.
+    /// Marks the repair as refused by the server, for the reason `why`.
     pub fn refused(&mut self, why: String) {
         self.state = "refused";
         self.reason = Some(why);
@@ -73,7 +74,7 @@ impl Mended {
 // === impl Repairs ===
 
 impl Repairs {
-    /// None yet.
+    /// Creates an empty result.
     pub fn new(dry_run: bool, revision: u64) -> Self {
         Self {
             dry_run,

@@ -1,4 +1,4 @@
-//! Many looks, each compared with the one before.
+//! Displays the results of `berthctl check --watch`, and compares each check with the earlier ones.
 
 use std::collections::BTreeMap;
 
@@ -8,29 +8,31 @@ use super::{CheckReport, IF_ROLLED_BACK};
 use crate::output::Document;
 use crate::time::{Moment, zone};
 
+/// The result of one check in `berthctl check --watch`, which is printed as one line.
 #[derive(Debug, Serialize)]
 pub struct Look {
     pub time: String,
-    /// Everything held.
+    /// True if the check passed.
     pub holds: bool,
-    /// Replicas that answered.
+    /// The number of servers that answered.
     pub answered: usize,
     pub replicas: usize,
-    /// The highest revision seen.
+    /// The highest ledger revision that any server reported.
     pub revision: u64,
-    /// One sentence per finding.
+    /// One message for each problem found.
     pub findings: Vec<String>,
-    /// An agent or the operator does not report.
+    /// True if the check was incomplete, because an agent or the operator is not reporting.
     pub is_incomplete: bool,
 }
 
-/// All looks so far.
+/// The totals of all checks so far in `berthctl check --watch`.
 #[derive(Debug, Default, Serialize)]
 pub struct Watched {
     pub looks: u64,
-    /// In how many something did not hold.
+    /// The number of checks that found a problem.
     pub broken: u64,
-    /// Member → the highest term and revision it has said.
+    /// Maps each member ID to the highest Raft term and ledger revision that the member has
+    /// reported so far.
     #[serde(skip)]
     reached: BTreeMap<u64, (u64, u64)>,
 }
@@ -38,7 +40,9 @@ pub struct Watched {
 // === impl Watched ===
 
 impl Watched {
-    /// One look more. R6: a member's term never falls; what a leader has applied is never gone.
+    /// Adds a check's `report` to the totals, and returns its summary. Also compares it with the
+    /// earlier checks: a member's term must never decrease (rule R6), and a leader must never lose
+    /// revisions that it has applied (rule R3).
     pub fn after(&mut self, report: CheckReport) -> Look {
         let mut findings = report.findings.clone();
         for (endpoint, standing) in &report.standing {
