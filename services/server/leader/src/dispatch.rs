@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tracing::Span;
 
-/// How long an administrator's command may take. It is one and a half times the time allowed for a
+/// How long to wait for the result of an administrator's command. This is long enough to outlast a
 /// leader election.
 pub(crate) const PROPOSE_TIMEOUT_MS: u64 = 15_000;
 
