@@ -14,8 +14,8 @@ use tokio::time::Instant;
 /// How often this replica updates its own health data. That is often enough to detect a stuck disk
 /// within a few heartbeats, and each update is only a short query on the raft thread.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long a member's reported health data remains valid. Raft heartbeats carry new data about ten
-/// times in this period.
+/// How long a member's reported health data remains valid. Every raft heartbeat carries this data,
+/// so a running member sends it many times in this period.
 const FRESH_FOR: Duration = Duration::from_secs(3);
 
 /// The health data that a member sends with each frame.
