@@ -1,4 +1,5 @@
-//! What the ledger means for NetworkPolicies: which pod has which address, and which nodes are exempt. Pure.
+//! Extracts from the ledger what NetworkPolicies need: which pod has which address, and which nodes
+//! are exempt from policies. This module does no I/O.
 
 use berth_domain::Ledger;
 use berth_domain::event::EventGroup;
@@ -11,38 +12,42 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A restored ledger lacks the pods that started after its backup, and a snapshot from it would end their connections. So nodes keep
-/// their rules while the nodes report, but no longer than this: a dead node must not freeze all policies. After that they
+/// How long policy snapshots are withheld after a restore, while the nodes report their pods. The
+/// restored ledger lacks pods that started after the backup, so a snapshot would cut their
+/// connections. The wait is limited so that a dead node cannot freeze all policies; after it, nodes
 /// get partial snapshots.
 const RECOVERY_HOLD_MS: u64 = 60_000;
 
-/// Changes cannot say what happened: the ledger must be read again.
+/// The error for a ledger change that cannot be applied incrementally, so that the whole ledger
+/// must be read again.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Reload;
 
-/// One model per Kubernetes cluster.
+/// The NetworkPolicy models, one for each Kubernetes cluster.
 #[derive(Default)]
 pub(super) struct Models {
     pub by_cluster: HashMap<ClusterName, Model>,
-    /// Those that have had a complete list. The others have only addresses.
+    /// The clusters for which the operator has sent a complete list of objects. The models of the
+    /// other clusters only contain addresses.
     pub with_facts: HashSet<ClusterName>,
 }
 
-/// Follows the ledger group by group.
+/// Follows the ledger's event groups one by one, and keeps the models' pod addresses up to date.
 #[derive(Default)]
 pub(super) struct Addresses {
     revision: Revision,
     names: HashMap<NodeId, String>,
     registered: HashSet<String>,
-    /// By the node's name.
+    /// Maps each node's name to its pool.
     pools: HashMap<String, NodePoolId>,
     exempt_pools: HashSet<NodePoolId>,
-    /// The nodes that owe a report after a restore. Other pods may have their addresses by now.
+    /// The nodes that have not reported their pods since a restore. Their allocations are ignored,
+    /// because other pods may have those addresses by now.
     unreported: BTreeSet<NodeId>,
     held_until: Option<Instant>,
-    /// See [`Ledger::silent_nodes`].
+    /// The names of the nodes that did not report during a recovery. See [`Ledger::silent_nodes`].
     silent: HashSet<String>,
-    /// The CIDRs of all vSwitches, which never overlap.
+    /// The CIDRs of all vSwitches. They never overlap.
     pub subnets: BTreeSet<IpNet>,
 }
 
@@ -61,7 +66,8 @@ impl Models {
 }
 
 impl Addresses {
-    /// Gives the models exactly this ledger's addresses.
+    /// Replaces the addresses in all models with those in this ledger, and returns the state for
+    /// following its later changes.
     pub fn load(ledger: &Ledger, models: &mut Models, now: Instant) -> Self {
         let mut addresses = Self {
             revision: ledger.revision(),
@@ -116,7 +122,8 @@ impl Addresses {
         self.revision
     }
 
-    /// Whether the models are fit for a snapshot that must have this revision.
+    /// Returns true if a snapshot that must include `revision` can be sent: the models have reached
+    /// that revision, and no recovery is withholding snapshots.
     pub(crate) fn is_complete(&self, revision: Revision, now: Instant) -> bool {
         self.revision >= revision && self.held_until.is_none_or(|until| now >= until)
     }
@@ -125,12 +132,13 @@ impl Addresses {
         self.held_until.is_some()
     }
 
-    /// Whether only the kubelet can say which addresses the node's pods have.
+    /// Returns true if the node did not report during a recovery, so that its pods' addresses are
+    /// only known from their status in Kubernetes.
     pub(crate) fn is_silent(&self, node: &str) -> bool {
         self.silent.contains(node)
     }
 
-    /// Whether the address lies in no subnet of Berth's.
+    /// Returns true if the address is not in any of Berth's subnets.
     pub(crate) fn is_outside(&self, address: IpAddr) -> bool {
         let nearest = self.subnets.range(..=IpNet::from(address)).next_back();
         nearest.is_none_or(|subnet| !subnet.contains(&address))
@@ -146,14 +154,16 @@ impl Addresses {
             .is_some_and(|pool| self.exempt_pools.contains(pool))
     }
 
-    /// Gives the models one group's changes. Returns whether other nodes may be exempt now.
+    /// Applies one event group's changes to the models. Returns true if the set of nodes that are
+    /// exempt from NetworkPolicies may have changed.
     pub fn follow(&mut self, group: &EventGroup, models: &mut Models) -> Result<bool, Reload> {
         if group.revision <= self.revision {
             return Ok(false);
         }
         let needs_reload = |change: &Change| match change {
             Change::Recovery { .. } | Change::OwedReport { .. } | Change::Stray { .. } => true,
-            // The subnets decide for which addresses the kubelets are believed.
+            // A change of the subnets needs a reload, because they determine which addresses are
+            // taken from the pods' status instead of the ledger.
             Change::VSwitch { before, after, .. } => {
                 before.as_deref().map(cidrs) != after.as_deref().map(cidrs)
             }
@@ -210,7 +220,8 @@ impl Addresses {
         Some(binding(row, node))
     }
 
-    /// Returns whether the node was or is in an exempt pool.
+    /// Updates or removes a node. Returns true if it was or now is in a pool that is exempt from
+    /// NetworkPolicies.
     fn set_node(&mut self, id: NodeId, row: Option<&Node>) -> bool {
         let before = self.names.remove(&id).and_then(|name| {
             self.registered.remove(&name);
@@ -226,7 +237,7 @@ impl Addresses {
         pools.any(|pool| self.exempt_pools.contains(&pool))
     }
 
-    /// Returns whether its exemption has changed.
+    /// Records whether a pool is exempt from NetworkPolicies. Returns true if that has changed.
     fn set_pool(&mut self, id: NodePoolId, row: Option<&NodePool>) -> bool {
         match row.is_some_and(|row| row.network_policy_exempt) {
             true => self.exempt_pools.insert(id),

@@ -1,17 +1,21 @@
-//! The connections that nodes have recently denied, in bounded memory, and their log lines at a bounded rate.
+//! Keeps a limited list of the connections that nodes have recently denied, and logs them at a
+//! limited rate.
 
 use berth_domain::Ledger;
 use berth_proto::v1::{Denial, ListDenialsRequest, ListDenialsResponse};
 use berthd_facts::{Facts, is_outside};
 use std::collections::{BTreeMap, HashMap};
 
-/// With the longest names they still fit one answer.
+/// The maximum number of denied connections that are kept. They all fit into one reply, even with
+/// the longest possible names.
 const DENIALS_MAX: usize = 2_000;
+/// The maximum number of denied connections that are logged per second.
 const LINES_PER_SECOND: u32 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Denials {
-    /// By the number of their last report.
+    /// The denied connections, keyed by the sequence number of their latest report, so that the
+    /// oldest comes first.
     recent: BTreeMap<u64, Denial>,
     numbers: HashMap<Denial, u64>,
     last_number: u64,
@@ -26,7 +30,8 @@ struct LogLimit {
     skipped: u64,
 }
 
-/// Adds what only the leader knows. The pods are those that have the addresses now, a few seconds after the packets.
+/// Adds the node, the pod names and the time to a reported denial. The pods are those that have the
+/// addresses now, which is a few seconds after the packets were denied.
 pub(super) fn named(
     denial: Denial,
     node: &str,
@@ -53,7 +58,8 @@ pub(super) fn named(
 }
 
 impl Denials {
-    /// A repeat adds its packets to the earlier entry, and makes that the newest.
+    /// Stores and logs a denied connection. If it is already in the list, adds up the packet counts
+    /// and makes it the newest entry.
     pub fn add(&mut self, mut denial: Denial) {
         if let Some(skipped) = self.log.admit(denial.last_seen_ms) {
             log(&denial, skipped);
@@ -90,7 +96,8 @@ impl Denials {
 }
 
 impl LogLimit {
-    /// None = no line now. Else how many were skipped since the last one.
+    /// Decides whether another line may be logged in this second. If so, returns how many lines
+    /// were skipped since the previous one.
     fn admit(&mut self, now_ms: u64) -> Option<u64> {
         if self.second != now_ms / 1_000 {
             (self.second, self.lines) = (now_ms / 1_000, 0);
@@ -104,7 +111,8 @@ impl LogLimit {
     }
 }
 
-/// What all repeats of a denial share.
+/// Returns the denial without its packet count and time, as a key that is the same for all its
+/// repeats.
 fn identity(denial: &Denial) -> Denial {
     Denial {
         packets: 0,

@@ -1,4 +1,5 @@
-//! Whether the nodes hold a pod to its policies, by the cluster's choice and the nodes' reports.
+//! Determines whether a pod's NetworkPolicies are really enforced, based on the cluster's policy
+//! mode and the nodes' reports.
 
 use super::nodes::Status;
 use super::{NetworkPolicies, lock};
@@ -13,26 +14,29 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// After a leader change the nodes need a moment to watch again.
+/// How long after the operator's first report a node may take to start watching its rules before
+/// that is reported as a problem. Nodes need a moment to reconnect after a leader change.
 pub(super) const SETTLE_MS: u64 = 10_000;
 
 pub(super) const UNCHOSEN: &str = "NetworkPolicies are not enforced; set Berth's Helm value network.policy to enforce, audit or off";
 
-/// Why a pod is not held to its policies, although the cluster wants that.
+/// The reason why a pod's NetworkPolicies are not enforced, although the cluster is configured to
+/// enforce them.
 pub(super) struct Gap {
     pub reason: Reason,
-    /// A clause about the pod or its node, with what to do.
+    /// A clause that describes the problem with the pod or its node, and what to do about it.
     pub cause: String,
 }
 
-/// One cluster, as the leader knows it now.
+/// The leader's current view of one cluster's NetworkPolicies, and of the nodes that enforce them.
 pub(super) struct Enforcement<'a> {
     pub list: &'a PolicyList,
     pub ledger: &'a Ledger,
     pub nodes: &'a HashMap<String, Status>,
 }
 
-/// The sentence for a pod that Berth does not filter. `side` is "ingress", "egress" or both.
+/// Returns the note for a pod on another plugin's network, whose traffic Berth does not filter.
+/// `side` names the direction: "ingress", "egress" or both.
 pub(super) fn other_network_note(pod: &Pod, side: impl std::fmt::Display) -> String {
     format!(
         "Pod {}/{} is on another plugin's network, so its {side} rules are that plugin's to enforce, not Berth's; \
@@ -42,7 +46,8 @@ pub(super) fn other_network_note(pod: &Pod, side: impl std::fmt::Display) -> Str
 }
 
 impl NetworkPolicies {
-    /// Looks at the ledger and the nodes on another thread, because the caller's may serve ADDs.
+    /// Runs a query on a snapshot of the ledger and the nodes' statuses. It runs on a blocking
+    /// thread, because the caller's thread may be serving ADDs.
     pub(super) async fn aside<R: Send + 'static>(
         &self,
         look: impl FnOnce(&Ledger, &HashMap<String, Status>) -> R + Send + 'static,
@@ -60,7 +65,7 @@ impl NetworkPolicies {
 }
 
 impl Enforcement<'_> {
-    /// The node's pool, if that has opted out.
+    /// Returns the name of the node's pool if that pool is exempt from NetworkPolicies.
     pub(crate) fn exempt_pool(&self, node: &str) -> Option<String> {
         let node = self.ledger.node_named(&NodeName::said(node).ok()?)?;
         let pool = self
@@ -70,7 +75,8 @@ impl Enforcement<'_> {
         Some(pool.name.to_string())
     }
 
-    /// Whether another plugin carries all of the pod's packets, so that Berth filters none.
+    /// Returns true if another network plugin carries all of the pod's traffic, so that Berth
+    /// cannot filter it.
     pub(crate) fn is_on_other_network(&self, facts: &Facts, pod: &Pod) -> bool {
         let Some(key) = Namespace::new(&pod.namespace)
             .ok()
@@ -86,7 +92,8 @@ impl Enforcement<'_> {
                 .is_some_and(|(fact, _)| fact.is_on_other_network(self.ledger))
     }
 
-    /// Does not look at the pod's policies, nor at its pool.
+    /// Returns the reason why the pod's node does not enforce policies for it, if there is one.
+    /// This does not check whether any policy selects the pod, or whether its pool is exempt.
     pub(crate) fn gap(&self, pod: &Pod) -> Option<Gap> {
         let report = self
             .nodes
@@ -142,7 +149,8 @@ impl Enforcement<'_> {
         Some(Gap { reason, cause })
     }
 
-    /// Why the cluster's packets may fare otherwise than its policies say.
+    /// Returns notes on why the cluster's traffic may not be treated as its policies specify, such
+    /// as audit mode or outdated reports from the operator.
     pub(crate) fn cluster_notes(&self) -> Vec<String> {
         let mode = match self.list.mode {
             NetworkPolicyMode::Unspecified => Some(format!("{UNCHOSEN}.")),
@@ -160,7 +168,8 @@ impl Enforcement<'_> {
             .collect()
     }
 
-    /// The same for one pod.
+    /// Returns a note if policies select this pod but may not be enforced for it, because its pool
+    /// is exempt or its node has a problem.
     pub(crate) fn pod_note(&self, pod: &Pod, policies: &[Policy]) -> Option<String> {
         let is_wanted =
             [NetworkPolicyMode::Audit, NetworkPolicyMode::Enforce].contains(&self.list.mode);

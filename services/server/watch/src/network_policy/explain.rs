@@ -1,4 +1,4 @@
-//! Says which NetworkPolicies select a pod, and whether they hold for it.
+//! Explains which NetworkPolicies select a pod, and whether they are enforced for it.
 
 use super::NetworkPolicies;
 use super::enforcement::{Enforcement, other_network_note};
@@ -9,7 +9,8 @@ use berthd_facts::Facts;
 use berthd_replica::failure::Failure;
 
 impl NetworkPolicies {
-    /// Adds to an explanation. Adds nothing if no policy selects the pod, or this replica has no facts about it.
+    /// Adds the pod's NetworkPolicies to the reply of `berthctl explain`. Adds nothing if no policy
+    /// selects the pod, or if this replica has no report about it.
     pub async fn explain(
         &self,
         cluster: &ClusterName,
@@ -44,7 +45,8 @@ impl NetworkPolicies {
 }
 
 impl Enforcement<'_> {
-    /// The selecting policies by direction, and sentences about them.
+    /// Returns the names of the policies that select the pod, for ingress and for egress, and
+    /// sentences that describe their effect.
     fn explain(&self, reported: &Facts, pod: &Pod) -> ([Vec<String>; 2], Vec<String>) {
         let facts = self
             .list

@@ -1,4 +1,6 @@
-//! Follows the ledger and the facts while a node watches or has peers, and decides when watchers wake.
+//! The task that keeps the NetworkPolicy models up to date with the ledger and the reported
+//! Kubernetes state, and decides when to wake the nodes' streams. It only runs while some node
+//! watches, or may still have peer addresses in its rules.
 
 use super::addresses::Reload;
 use super::hub::Hub;
@@ -14,20 +16,31 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-/// A round costs one update per watcher, so the pause after it grows with their number. Changes during the pause coalesce.
+/// How much the pause after a round of updates grows for each watcher, because a round costs one
+/// update per watcher. Changes made during the pause are sent together.
 const PAUSE_PER_WATCHER: Duration = Duration::from_micros(200);
+/// The minimum pause between two rounds of updates.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
+/// The upper limit for each of the pauses that grow with the size of the cluster.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
-/// An update that an ADD waits for queues behind at most this many others.
+/// The maximum number of watchers that are woken at once in a round. An urgent update that an ADD
+/// is waiting for therefore queues behind at most this many others.
 const WAKE_AT_ONCE: usize = 32;
-/// Each waiting stream costs a look into the facts, under the lock that ADDs take too.
+/// How much the pause between checks of the waiting streams grows for each of them. Each check
+/// looks up the node in the operator's reports, under a lock that ADDs also need.
 const PAUSE_PER_WAITING: Duration = Duration::from_micros(20);
-/// A review visits every node and every stale peer. Addresses cool for longer than the pause after it.
+/// The minimum pause between two reviews of the released addresses that nodes may still admit. A
+/// review visits every node and every such address. The pause is shorter than the cooling period of
+/// an address.
 const REVIEW_PAUSE: Duration = Duration::from_millis(200);
+/// How much the pause after a review grows for each released address that some node may still
+/// admit.
 const PAUSE_PER_STALE_PEER: Duration = Duration::from_micros(20);
-/// During a recovery each node's report needs a reload, which reads all allocations.
+/// The minimum time between two reloads of the ledger. During a recovery, each node's report
+/// triggers a reload, which reads all allocations.
 const RELOAD_PAUSE: Duration = Duration::from_millis(500);
-/// Also bounds how late the feed notices that a recovery no longer holds snapshots back.
+/// The longest time that the feed sleeps. This also limits how late it notices that a recovery no
+/// longer withholds snapshots.
 const IDLE: Duration = Duration::from_secs(1);
 
 struct Feed<'a> {
@@ -37,16 +50,18 @@ struct Feed<'a> {
     needs_reload: bool,
     next_reload: Instant,
     next_round: Instant,
-    /// When the waiting streams are looked at again.
+    /// The time at which the streams that are waiting for a snapshot are next checked.
     next_admission: Instant,
     next_review: Instant,
-    /// Streams that got no snapshot at the last admission wait for their revocations.
+    /// True if some streams got no snapshot at the last check, so that the peer addresses their
+    /// nodes still have must be compared with the ledger.
     needs_check: bool,
-    /// The watchers of this round that have not been woken yet.
+    /// The watchers in the current round of updates that have not been woken yet.
     round: Vec<WatcherId>,
 }
 
-/// Runs until it is aborted.
+/// Keeps the policy models up to date and wakes the nodes' streams, and idles while no node needs
+/// them. Runs until the task is aborted.
 pub(super) async fn run(shared: Arc<Shared>, sender: Sender<Applied>) {
     loop {
         while lock(&shared.hub).is_idle() {
@@ -85,7 +100,8 @@ impl Feed<'_> {
         if !self.needs_reload || Instant::now() < self.next_reload {
             return;
         }
-        // The ledger that is read next has all that came before.
+        // Subscribe again to drop the queued changes, because the ledger that is read next already
+        // includes them.
         self.applied = self.sender.subscribe();
         if let Ok(ledger) = self
             .shared
@@ -116,7 +132,9 @@ impl Feed<'_> {
         }
     }
 
-    /// Tells the actors which addresses to hand out last, and warns of those that pods have got all the same.
+    /// Reviews the released addresses that some node may still admit under their old pod's rules.
+    /// Tells the allocator to assign these last, and logs a warning for each that a new pod has got
+    /// anyway.
     fn review(&mut self, hub: &mut Hub, now: Instant) {
         hub.prune();
         if let Some(addresses) = hub.stale_peers.review() {
@@ -130,13 +148,15 @@ impl Feed<'_> {
             now + REVIEW_PAUSE + pause(PAUSE_PER_STALE_PEER, hub.stale_peers.entries_len());
     }
 
-    /// Takes in all that has changed, and wakes watchers. Returns when to come again at the latest.
+    /// Applies all pending changes to the models, and wakes the watchers that have updates. Returns
+    /// the latest time at which it must run again.
     fn turn(&mut self) -> Instant {
         let (facts, now) = (self.shared.reads.facts(), Instant::now());
         let mut hub = lock(&self.shared.hub);
         match self.shared.reads.role().leads() {
             true => self.needs_reload |= !hub.stale_peers.has_taken_over(),
-            // Another leader changes what the nodes have.
+            // On a follower, forget what the nodes have, because another leader is now changing
+            // their rules.
             false => hub.stale_peers = StalePeers::default(),
         }
         for _ in 0..self.applied.len() {
@@ -145,7 +165,8 @@ impl Feed<'_> {
                 entry => self.follow(&mut hub, entry.ok()),
             }
         }
-        // In this order, so that a snapshot is no older than the facts that allowed it.
+        // Decide which streams are ready before applying the operator's changes, so that a snapshot
+        // is at least as recent as the report that allowed it.
         let admits = !self.needs_reload && now >= self.next_admission;
         let ready = admits.then(|| hub.ready(now, |node| facts.policy_cluster_of(node)));
         hub.read_ages(facts.policy_ages_ms(), now);
@@ -176,7 +197,8 @@ impl Feed<'_> {
         }
     }
 
-    /// None = entries were missed.
+    /// Applies one raft entry's changes to the models. `entry` is `None` if some entries were
+    /// missed, which requires a reload of the ledger.
     fn follow(&mut self, hub: &mut Hub, entry: Option<Applied>) {
         self.needs_reload = self.needs_reload
             || match entry {
@@ -207,7 +229,8 @@ impl Feed<'_> {
     }
 
     async fn wait(&mut self, until: Instant) {
-        // The watchers that were just woken run now, even if more changes are waiting.
+        // Yield, so that the watchers that were just woken can run now, even if more changes are
+        // waiting.
         yield_now().await;
         if !self.round.is_empty() {
             return;

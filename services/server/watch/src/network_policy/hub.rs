@@ -1,4 +1,4 @@
-//! Connects the nodes' streams to their clusters' models.
+//! Connects each node's NetworkPolicy stream to the model of its Kubernetes cluster.
 
 mod outage;
 
@@ -21,16 +21,17 @@ pub(super) struct Hub {
     models: Models,
     addresses: Addresses,
     streams: HashMap<WatcherId, Stream>,
-    /// The streams without a cluster yet, each with the revision that its snapshot must have.
+    /// The streams that are not attached to a cluster's model yet, each with the ledger revision
+    /// that its first snapshot must include.
     waiting: BTreeMap<WatcherId, Revision>,
     last_id: u64,
     pub stale_peers: StalePeers,
     ages: HashMap<ClusterName, Age>,
-    /// The clusters that have switched NetworkPolicies off.
+    /// The clusters in which NetworkPolicy enforcement is switched off.
     switched_off: HashSet<ClusterName>,
 }
 
-/// Of the facts in a model.
+/// How old the operator's data in a model was, at the time `read_at`.
 struct Age {
     age_ms: u64,
     read_at: Instant,
@@ -42,11 +43,13 @@ struct Stream {
     has_news: Arc<Notify>,
     acknowledges: bool,
     shares_rules: bool,
-    /// Only while it waits for its snapshot.
+    /// The state of revoking released peer addresses from the node's old rules. Only set while the
+    /// stream waits for its first snapshot.
     revocations: Option<Revocations>,
-    /// Its snapshot was made during a recovery.
+    /// True if the stream's snapshot was made during a recovery, and may lack some pods.
     is_partial: bool,
-    /// No update can put the node right any more: it needs a new stream.
+    /// True if updates can no longer bring the node's rules up to date, so that it must open a new
+    /// stream.
     must_restart: bool,
 }
 
@@ -85,7 +88,8 @@ impl Hub {
         self.waiting.remove(&id);
     }
 
-    /// No node watches, and none is known to have peers.
+    /// Returns true if no node has a stream, and no node is known to have peer addresses in its
+    /// rules.
     pub(crate) fn is_idle(&self) -> bool {
         self.streams.is_empty() && !self.stale_peers.has_nodes()
     }
@@ -94,7 +98,7 @@ impl Hub {
         self.waiting.len() + self.stale_peers.unheard().count()
     }
 
-    /// Frees the models, once it is idle.
+    /// Frees the models and all other state. Call this only when the hub is idle.
     pub fn forget(&mut self) {
         *self = Self {
             last_id: self.last_id,
@@ -102,7 +106,8 @@ impl Hub {
         };
     }
 
-    /// The waiting streams that can have a snapshot now, with their clusters.
+    /// Returns the waiting streams that can get their first snapshot now, each with its node's
+    /// cluster.
     pub fn ready(
         &self,
         now: Instant,
@@ -116,7 +121,8 @@ impl Hub {
 
     pub fn attach(&mut self, id: WatcherId, cluster: ClusterName) {
         let model = self.models.by_cluster.get_mut(&cluster);
-        // The list may have been withdrawn since `ready`. A model without facts would open every pod.
+        // Check again that the model has the operator's data, which may have been withdrawn since
+        // `ready`. A model without it would allow all traffic to every pod.
         let model = model.filter(|_| self.models.with_facts.contains(&cluster));
         if let Some((model, stream)) = model.zip(self.streams.get_mut(&id)) {
             model.watch(id, &stream.node, stream.shares_rules);
@@ -128,7 +134,8 @@ impl Hub {
         }
     }
 
-    /// Returns whether the pods' facts must be taken again, because other addresses in them count now.
+    /// Reloads all addresses from the ledger. Returns true if the operator's pod data must be
+    /// applied again, because that changes which addresses are taken from the pods' status.
     pub fn load(&mut self, ledger: &Ledger, now: Instant) -> bool {
         let subnets = std::mem::take(&mut self.addresses.subnets);
         self.addresses = Addresses::load(ledger, &mut self.models, now);
@@ -157,7 +164,8 @@ impl Hub {
         Ok(())
     }
 
-    /// Call it before the facts' changes are taken, so that no model seems younger than it is.
+    /// Records the age of each cluster's data from the operator. Call this before applying the
+    /// operator's changes, so that no model appears more recent than it is.
     pub(crate) fn read_ages(&mut self, ages_ms: Vec<(ClusterName, u64)>, read_at: Instant) {
         for (cluster, age_ms) in ages_ms {
             self.ages.insert(cluster, Age { age_ms, read_at });
@@ -180,7 +188,8 @@ impl Hub {
             let is_unrecorded = fact.is_terways || self.addresses.is_silent(&fact.node);
             let mut foreign = fact.addresses.to_vec();
             foreign.retain(|address| {
-                // A terminating pod may show an address that it has given back to Berth.
+                // Do not take a new address from a terminating pod's status, because the pod may
+                // already have released it.
                 let is_current =
                     !fact.is_terminating || model.holder(*address).is_some_and(|one| pod.owns(one));
                 self.addresses.is_outside(*address) || is_unrecorded && is_current
@@ -283,7 +292,8 @@ impl Hub {
         updates
     }
 
-    /// For a stream that lacks nothing, or still waits for its snapshot.
+    /// Returns the heartbeat for a stream that has no updates, because it is up to date or still
+    /// waiting for its first snapshot.
     pub(crate) fn heartbeat(&self, id: WatcherId, now: Instant) -> PolicyUpdate {
         if self.waiting.contains_key(&id) {
             return PolicyUpdate::default();

@@ -1,4 +1,5 @@
-//! Which nodes watch, and what they last reported. Only explanations use this.
+//! Tracks which nodes watch their NetworkPolicy rules, and what each last reported. This is only
+//! used for diagnostics.
 
 use berth_proto::v1::PolicyReport;
 use std::collections::HashMap;
@@ -6,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A node reports every 30 s.
+/// How long a node's report stays valid. A node reports every 30 s.
 const REPORT_LIFE: Duration = Duration::from_secs(90);
-/// An agent that restarts keeps its rules, and is back sooner.
+/// How long a node still counts as watching after its stream has closed. A restarting agent keeps
+/// its rules, and reconnects within this time.
 const RECONNECT: Duration = Duration::from_secs(30);
-/// Twice what Kubernetes supports.
+/// The maximum number of nodes tracked: twice the number that Kubernetes supports.
 const NODES_MAX: usize = 10_000;
 
 #[derive(Debug, Default)]
@@ -23,11 +25,12 @@ struct Entry {
     report: Option<(Instant, Arc<PolicyReport>)>,
 }
 
-/// One node, as of now.
+/// The current state of one node's NetworkPolicy enforcement.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Status {
     pub is_watching: bool,
-    /// Without its denials.
+    /// The node's latest report, if it is still valid. Its list of denied connections has been
+    /// removed.
     pub report: Option<Arc<PolicyReport>>,
 }
 
@@ -51,7 +54,7 @@ impl Nodes {
         }
     }
 
-    /// Of every node that has been heard of lately.
+    /// Returns the status of every node that is watching, or that has sent a report recently.
     pub(crate) fn statuses(&self, now: Instant) -> HashMap<String, Status> {
         let all = self
             .0

@@ -1,4 +1,6 @@
-//! Which addresses have lost their rights, by the ledger alone. A leader without facts can still say that. Pure.
+//! Determines from the ledger alone which peer addresses must be removed from a node's rules
+//! because their pods have released them. This works even on a leader that has no report from the
+//! operator. This module does no I/O.
 
 use berth_domain::Ledger;
 use berth_domain::event::EventGroup;
@@ -8,9 +10,11 @@ use berth_proto::v1::HeldPeers;
 use berthd_replica::planted::{self, Planted};
 use std::net::IpAddr;
 
-/// Those of a node's peers that have been released since its revision, even if they are bound again.
+/// Returns the peer addresses in a node's rules that have been released since the revision of those
+/// rules, even if another pod now has them.
 ///
-/// None while a recovery is open: the ledger lacks running pods then, and hands out no address.
+/// Returns `None` during a recovery, because the ledger then lacks running pods, and assigns no
+/// addresses anyway.
 pub(crate) fn revoked(ledger: &Ledger, held: &HeldPeers) -> Option<Vec<IpAddr>> {
     if ledger.is_recovering() {
         return None;
@@ -22,7 +26,8 @@ pub(crate) fn revoked(ledger: &Ledger, held: &HeldPeers) -> Option<Vec<IpAddr>> 
         let holder = ledger.holder(address);
         holder.is_some_and(|row| was_bound_at(ledger, row, held.revision))
             || ledger.stray_holder(address).is_some()
-            // Only the facts can tell that another network's pod has ended.
+            // Keep addresses outside Berth's subnets, because only the operator's reports can show
+            // that a pod on another network has ended.
             || ledger.vswitch_containing(address).is_none()
     };
     let addresses = held.addresses.iter().flat_map(peer_addresses::decode);
@@ -32,10 +37,12 @@ pub(crate) fn revoked(ledger: &Ledger, held: &HeldPeers) -> Option<Vec<IpAddr>> 
 fn was_bound_at(ledger: &Ledger, row: &Allocation, revision: u64) -> bool {
     let is_adopted = row.parameters == UNKNOWN_PARAMETERS;
     if revision > ledger.revision().0 {
-        // The node's rules are from another ledger, whose pods this one can only have imported.
+        // The node's rules come from a different ledger. This ledger can only have those pods if
+        // they were imported or recovered.
         return is_adopted;
     }
-    // A recovery gives running pods new generations. It cannot tell when they started, except that it was after the backup.
+    // A recovery gives running pods new generations, so these do not show when they started. It is
+    // only known that they started after the backup.
     let is_from_lost_time = ledger.recovery().is_some_and(|recovery| {
         let is_before_end = recovery.closed.is_none_or(|closed| revision < closed.0);
         is_before_end && (revision > recovery.follows.0 || row.generation.0 <= recovery.follows.0)
@@ -43,7 +50,7 @@ fn was_bound_at(ledger: &Ledger, row: &Allocation, revision: u64) -> bool {
     row.generation.0 <= revision || is_adopted && is_from_lost_time
 }
 
-/// The addresses that lose their holder in this group.
+/// Returns the addresses that their pods release in this event group.
 pub(crate) fn released(group: &EventGroup) -> Vec<IpAddr> {
     if planted::has(Planted::ReleasedKeepsRights) {
         return Vec::new();
@@ -54,7 +61,7 @@ pub(crate) fn released(group: &EventGroup) -> Vec<IpAddr> {
         .collect()
 }
 
-/// The allocations that stop holding their addresses in this group.
+/// Returns the allocations whose pods lose their addresses in this event group.
 pub(super) fn ended(group: &EventGroup) -> impl Iterator<Item = &Allocation> {
     group.changes.iter().filter_map(|change| {
         let Change::Allocation { before, after, .. } = change else {

@@ -1,4 +1,5 @@
-//! Finds the Service that a trace means, and the backends and ports behind it. Pure.
+//! Finds the Service that is the destination of a `berthctl trace`, and its backends and their
+//! ports. This module does no I/O.
 
 use super::trace::{Target, TraceQuery, invalid};
 use berth_domain::outcome::Refusal;
@@ -6,17 +7,21 @@ use berth_proto::v1::{IpProtocol, NamedServicePort, ServiceFact, ServiceUpdate};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// One port of a Service, as a caller dials it.
+/// One port of a Service as a client connects to it, with the backends that can receive the
+/// connection.
 pub(super) struct Frontend {
-    /// "Service shop/web on port 80"
+    /// A description for messages, such as "Service shop/web on port 80".
     pub name: String,
-    /// The ready ones, each with its target port.
+    /// The addresses of the Service's ready endpoints, each with its target port.
     pub backends: BTreeSet<(IpAddr, u16)>,
-    /// Whether the caller dials a node port or an external address, where kube-proxy may masquerade the caller.
+    /// True if the client connects to a node port or an external address, where kube-proxy may
+    /// replace its source address.
     pub is_external: bool,
 }
 
-/// None if the destination is no Service. `is_node`: its address is a node's, whose port may be a node port.
+/// Finds the Service port that the query's destination refers to, or returns `None` if the
+/// destination is not a Service. `is_node` is true if the destination is a node's address, so that
+/// the port may be a node port.
 pub(super) fn find(
     catalog: &ServiceUpdate,
     query: &TraceQuery,
@@ -42,7 +47,7 @@ pub(super) fn find(
         let is_own = is_meant(service) && (number == Some(port.port) || port.name == query.port);
         port.protocol() == query.protocol && (is_own || is_node && number == Some(port.node_port))
     };
-    // Several Services may share an external address.
+    // Search all Services for a matching port, because several may share an external address.
     for service in &catalog.services {
         if let Some(port) = service.ports.iter().find(|port| is_dialled(service, port)) {
             let mut backends = backends(catalog, service, port);
@@ -59,7 +64,8 @@ pub(super) fn find(
             }));
         }
     }
-    // A node's address may be a load balancer's too, and its other ports are the node's own.
+    // The Service exists but lacks this port. That is no error for a node's address, which may also
+    // be a load balancer's, because its other ports belong to the node itself.
     match catalog
         .services
         .iter()

@@ -1,6 +1,8 @@
-//! Addresses that have lost their rights, but that some node still admits, because it is cut off or its agent does not run. Pure.
+//! Tracks stale peers: addresses that were removed from a policy's peer sets, but that some node
+//! still admits because it is cut off or its agent is not running. This module does no I/O.
 //!
-//! Removals and updates take their serials from one counter. A node admits a removed address until it acknowledges a later update.
+//! Removals and updates get their serial numbers from the same counter. A node is assumed to admit
+//! a removed address until it acknowledges an update with a higher serial number.
 
 mod takeover;
 mod view;
@@ -15,15 +17,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 use view::View;
 
-/// An agent reports every two seconds if it has news.
+/// How long a connected node gets to acknowledge an update before it counts as late. An agent
+/// reports every two seconds if something has changed.
 const ACKNOWLEDGED_WITHIN: Duration = Duration::from_secs(4);
 
 #[derive(Default)]
 pub(super) struct StalePeers {
-    /// 0 until [`Self::take_over`].
+    /// The most recent serial number given to a removal or an update. It is 0 until
+    /// [`Self::take_over`] is called.
     serial: u64,
     nodes: BTreeMap<String, View>,
-    /// Those whose cluster is not known.
+    /// The nodes whose Kubernetes cluster is not known yet.
     unplaced: BTreeSet<String>,
     entries: Vec<Entry>,
     is_changed: bool,
@@ -31,27 +35,32 @@ pub(super) struct StalePeers {
 
 struct Entry {
     address: IpAddr,
-    /// None = any set that an earlier leader has sent.
+    /// The cluster and ID of the peer set that the address was removed from. `None` stands for any
+    /// set that an earlier leader sent.
     set: Option<(ClusterName, u64)>,
-    /// Whose rights the address had; the default = unknown.
+    /// The pod that had the address, and whose policy rights it may still carry. The default value
+    /// means that the pod is unknown.
     holder: Binding,
     serial: u64,
     removed_at: Instant,
-    /// A node that admitted it at the last review. Asking that one first spares a search.
+    /// A node that still admitted the address at the last review. It is checked first next time,
+    /// which usually avoids searching all nodes.
     node: String,
 }
 
-/// A pod has an address that a node still admits for its former holder.
+/// Describes an address that a new pod has got, while a node still admits it with the policy rights
+/// of its previous pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Reuse {
     pub node: String,
     pub address: IpAddr,
-    /// "NAMESPACE/NAME"
+    /// The pod that has the address now, as "NAMESPACE/NAME".
     pub pod: String,
 }
 
 impl StalePeers {
-    /// A node's newest stream speaks for it. `revision` is the ledger's.
+    /// Records that a node has opened a stream, which replaces any earlier one. `held` lists the
+    /// peer addresses that the node already has, and `revision` is the ledger's current revision.
     pub fn opened(&mut self, node: &str, id: WatcherId, held: Option<&HeldPeers>, revision: u64) {
         let view = self.view(node);
         view.stream = Some(id);
@@ -66,7 +75,8 @@ impl StalePeers {
         }
     }
 
-    /// With these updates the stream has all removals so far. Returns the serial that the node is to acknowledge, or 0.
+    /// Records that these updates, which include all removals so far, were sent to a node. Returns
+    /// the serial number that the node must acknowledge, or 0 if none is needed.
     pub(crate) fn sent(
         &mut self,
         node: &str,
@@ -98,12 +108,14 @@ impl StalePeers {
         self.add(removal.address, set, removal.holder, now);
     }
 
-    /// For the nodes whose sets are an earlier leader's.
+    /// Records that an address was released. This matters for nodes whose peer sets came from an
+    /// earlier leader, because the contents of those sets are unknown.
     pub(crate) fn released(&mut self, address: IpAddr, holder: Binding, now: Instant) {
         self.add(address, None, holder, now);
     }
 
-    /// False if the node certainly does not have this address from an earlier stream.
+    /// Returns false if the node certainly did not get this peer address through an earlier stream,
+    /// and true if it may have.
     pub(crate) fn may_hold(&self, node: &str, address: IpAddr) -> bool {
         self.nodes
             .get(node)
@@ -122,7 +134,8 @@ impl StalePeers {
         self.entries.len()
     }
 
-    /// Forgets the nodes without a stream that have no peers, or do not filter any more.
+    /// Forgets the nodes without a stream that either have no peer addresses, or no longer enforce
+    /// policies according to `filters`.
     pub(crate) fn retain_nodes(&mut self, filters: impl Fn(&str, Option<&ClusterName>) -> bool) {
         self.nodes.retain(|node, view| {
             view.stream.is_some() || view.has_peers() && filters(node, view.cluster.as_ref())
@@ -130,7 +143,8 @@ impl StalePeers {
         self.unplaced.retain(|node| self.nodes.contains_key(node));
     }
 
-    /// Forgets what no node admits any more. Returns the remaining addresses, if they may have changed.
+    /// Drops the removed addresses that no node admits any more. Returns the remaining addresses if
+    /// that set may have changed since the last call.
     pub(crate) fn review(&mut self) -> Option<HashSet<IpAddr>> {
         let with_peers = Vec::from_iter(self.nodes.iter().filter(|(_, view)| view.has_peers()));
         let with_older_sets = with_peers.iter().filter(|(_, view)| view.has_older_sets());
@@ -158,8 +172,10 @@ impl StalePeers {
         is_changed.then(|| self.entries.iter().map(|entry| entry.address).collect())
     }
 
-    /// As of the last review. A connected node gets time to acknowledge, and a pod that has its own address again is no stranger.
-    /// A later pod of the same name is one, because it may have other labels.
+    /// Returns the addresses that a new pod has although a node still admits them for their
+    /// previous pod, as of the last review. A connected node first gets time to acknowledge the
+    /// removal. A pod that gets its own address back does not count, but a later pod of the same
+    /// name does, because its labels may differ.
     pub(crate) fn reuses<'a>(
         &self,
         holder_of: impl Fn(IpAddr) -> Option<&'a Binding>,

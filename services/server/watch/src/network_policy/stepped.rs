@@ -1,4 +1,5 @@
-//! The hub without its thread and timers, for the simulation.
+//! A version of the NetworkPolicy feed without its thread and timers, which the simulator drives
+//! step by step.
 
 use super::hub::Hub;
 use berth_domain::Ledger;
@@ -9,11 +10,11 @@ use berthd_facts::Facts;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// One leader's feed.
+/// The NetworkPolicy streams of one simulated leader.
 pub struct PolicyFeed(Hub);
 
 impl PolicyFeed {
-    /// Begins where this ledger is.
+    /// Creates a feed that starts at the ledger's current revision.
     pub fn new(ledger: &Ledger, facts: &Facts) -> Self {
         facts.start_policy_journal(Arc::default());
         let mut hub = Hub::default();
@@ -22,17 +23,18 @@ impl PolicyFeed {
         Self(hub)
     }
 
-    /// Begins a node's stream.
+    /// Opens a node's stream, and returns its ID.
     pub fn open(&mut self, request: WatchPoliciesRequest, ledger: &Ledger) -> WatcherId {
         self.0.open(request, ledger.revision()).0
     }
 
-    /// Ends it.
+    /// Closes a node's stream.
     pub fn close(&mut self, id: WatcherId) {
         self.0.close(id);
     }
 
-    /// One turn of the feed. `groups` lead up to `ledger`.
+    /// Runs one iteration of the feed with these event groups. `ledger` must be the state after
+    /// they were applied.
     pub fn follow(&mut self, groups: &[EventGroup], ledger: &Ledger, facts: &Facts) {
         let (hub, now) = (&mut self.0, Instant::now());
         if groups
@@ -54,7 +56,7 @@ impl PolicyFeed {
         hub.stale_peers.review();
     }
 
-    /// What the node lacks. None = it must open a new stream.
+    /// Returns the updates that the node still needs, or `None` if it must open a new stream.
     pub fn updates(&mut self, id: WatcherId) -> Option<Vec<PolicyUpdate>> {
         (!self.0.must_restart(id)).then(|| self.0.updates(id, Instant::now()))
     }

@@ -1,4 +1,5 @@
-//! Finds the two ends of a connection in the facts and the ledger, and asks the model for its verdict.
+//! Implements `berthctl trace`. It resolves both ends of a connection from the ledger and the
+//! reported Kubernetes state, and evaluates the NetworkPolicies for it.
 
 use super::addresses::binding;
 use super::enforcement::{Enforcement, other_network_note};
@@ -16,33 +17,34 @@ use tokio::time::Instant;
 
 const NO_SERVICES: &str = "berth-operator does not report Services; start it with --services, or give a backend and its target port";
 
-/// One end of a connection, as somebody names it.
+/// One end of a connection, as the user specifies it.
 #[derive(Clone, Debug)]
 pub enum Target {
-    /// A pod's namespace and name. If no pod has a destination's name, it may be a Service's.
+    /// A pod's namespace and name. For a destination, this may also name a Service if no such pod
+    /// exists.
     Pod((Namespace, PodName)),
     /// A Service's namespace and name.
     Service((Namespace, PodName)),
-    /// Of a pod, a node, or anything else.
+    /// An IP address, which may belong to a pod, a node or anything else.
     Address(IpAddr),
 }
 
-/// A connection to explain.
+/// A connection for which to evaluate the NetworkPolicies.
 #[derive(Clone, Debug)]
 pub struct TraceQuery {
-    /// None = the only one.
+    /// The Kubernetes cluster. It may be `None` if only one cluster reports NetworkPolicies.
     pub cluster: Option<ClusterName>,
-    /// Who opens it.
+    /// The end that opens the connection.
     pub from: Target,
-    /// Who accepts it.
+    /// The end that accepts the connection.
     pub to: Target,
-    /// TCP, UDP or SCTP.
+    /// The connection's protocol: TCP, UDP or SCTP.
     pub protocol: IpProtocol,
-    /// A number, or the name of one of the destination's ports.
+    /// The destination port, as a number or as the name of one of the destination's ports.
     pub port: String,
 }
 
-/// An owner with all its addresses.
+/// One resolved end of a connection: the pod, node or outside host, with all its addresses.
 struct End {
     owner: Owner,
     addresses: Vec<IpAddr>,
@@ -55,7 +57,8 @@ struct Tracer<'a> {
 }
 
 impl NetworkPolicies {
-    /// Whether the policies allow a connection, and why.
+    /// Evaluates whether the NetworkPolicies allow a connection, and explains which rules decide
+    /// that.
     pub async fn trace(&self, query: TraceQuery) -> Result<TraceResponse, Failure> {
         let ledger = self.0.reads.read(|ledger| ledger.clone()).await?;
         let facts = self.0.reads.facts();
@@ -102,7 +105,8 @@ impl Tracer<'_> {
         Ok(answer)
     }
 
-    /// A caller may get any ready backend, so the connection is allowed only if it is allowed to all of them.
+    /// Evaluates a connection to a Service. The client may be sent to any ready backend, so the
+    /// connection only counts as allowed if it is allowed to all of them.
     fn trace_service(
         &self,
         from: &End,
@@ -305,7 +309,8 @@ impl End {
         }
     }
 
-    /// One per address, or one without.
+    /// Returns one endpoint for each of this end's addresses, or a single endpoint without an
+    /// address if it has none.
     fn endpoints(&self) -> impl Iterator<Item = Endpoint> {
         let addresses = self.addresses.iter().copied().map(Some);
         let addresses = addresses.chain(self.addresses.is_empty().then_some(None));
@@ -316,7 +321,8 @@ impl End {
     }
 }
 
-/// The ways in which one end can reach the other.
+/// Returns every combination of a source and a destination endpoint whose addresses are of the same
+/// IP family.
 fn pairs(from: &End, to: &End) -> Vec<(Endpoint, Endpoint)> {
     let all = from
         .endpoints()

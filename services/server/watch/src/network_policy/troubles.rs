@@ -1,4 +1,4 @@
-//! Says on each NetworkPolicy where it does not hold, and why.
+//! Reports, for each NetworkPolicy, where it is not enforced and why.
 
 use super::enforcement::{Enforcement, Gap, SETTLE_MS, UNCHOSEN};
 use super::nodes::Status;
@@ -11,21 +11,23 @@ use berthd_facts::{Facts, Lookup};
 use berthd_replica::failure::Failure;
 use std::collections::{BTreeMap, HashSet};
 
-/// A trouble names one pod as its example, so a sample will do.
+/// The maximum number of pods that are examined. A sample is enough, because each reported problem
+/// names only one pod as an example.
 const PODS_MAX: usize = 5_000;
 
 const NO_NODE: &str = "no node enforces NetworkPolicies. Berth cannot enforce them as an IPAM-only plugin: make berth-cni the main plugin, \
  or set the Helm value network.policy=off if another plugin enforces them";
 
 impl NetworkPolicies {
-    /// The present troubles of all clusters.
+    /// Returns the current NetworkPolicy problems of all clusters.
     pub async fn troubles(&self) -> Result<Vec<Trouble>, Failure> {
         let mut troubles = self.node_troubles();
         troubles.extend(self.policy_troubles().await?);
         Ok(troubles)
     }
 
-    /// One for each node that admits a stranger, with the first such address.
+    /// Returns one problem for each node that still admits a reused address with the rights of its
+    /// previous pod. The message names the first such address.
     fn node_troubles(&self) -> Vec<Trouble> {
         let reuses = lock(&self.0.reuses);
         let mut firsts = Vec::from_iter(reuses.iter());
@@ -74,7 +76,8 @@ impl Enforcement<'_> {
         let mut found = Found::default();
         let everywhere = match self.list.mode {
             NetworkPolicyMode::Unspecified => Some(UNCHOSEN),
-            // Before Berth's first pod the agents may still be starting.
+            // Report nothing until Berth has assigned its first address, because the agents may
+            // still be starting.
             _ if self.ledger.allocations_len() == 0 => None,
             _ => (self.nodes.is_empty() && self.list.synced_ms_ago >= SETTLE_MS).then_some(NO_NODE),
         };
@@ -150,7 +153,8 @@ impl Enforcement<'_> {
         }
     }
 
-    /// False for a pod that still waits for a new node's agent, or whose node has left.
+    /// Returns false for a pod that is still waiting for the agent of a new node, or whose node has
+    /// left the cluster. Policies need not be enforced for such a pod.
     fn is_running(&self, facts: &Facts, pod: &Pod) -> bool {
         if self
             .nodes
@@ -206,12 +210,14 @@ impl Enforcement<'_> {
     }
 }
 
-/// One message per policy and reason, because an object has one event per reason.
+/// Collects one message for each policy and reason, because a Kubernetes object gets one event per
+/// reason.
 #[derive(Default)]
 struct Found(BTreeMap<(String, String, Reason), String>);
 
 impl Found {
-    /// The least of several messages stays, so that the event does not change with the order of the pods.
+    /// Adds a message for this policy and reason. Of several messages, the alphabetically first is
+    /// kept, so that the event does not depend on the order of the pods.
     fn add(&mut self, policy: &Policy, reason: Reason, message: String) {
         let key = (policy.namespace.clone(), policy.name.clone(), reason);
         if self.0.get(&key).is_none_or(|known| message < *known) {

@@ -1,4 +1,5 @@
-//! What the hub does for nodes that it cannot keep current: those that wait for a snapshot, and those that do not listen.
+//! Handles the nodes whose NetworkPolicy rules cannot be kept up to date: those that are still
+//! waiting for a snapshot, and those that do not read their stream.
 
 use super::Hub;
 use crate::network_policy::addresses::binding;
@@ -13,23 +14,29 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use tokio::time::Instant;
 
-/// A node that reads so little starts again.
+/// If this many revoked addresses are waiting to be sent to a node, it is reading too slowly and
+/// must restart its stream.
 const UNSENT_MAX: usize = 10_000;
-/// Each check looks up all of a node's peers, and other streams wait meanwhile.
+/// The maximum number of nodes whose peer addresses are compared with the ledger at once. Each
+/// comparison looks up all of a node's peers, and blocks the other streams meanwhile.
 const CHECKS_AT_ONCE: usize = 32;
 
-/// Of a stream that waits for its snapshot.
+/// The state of a stream that is still waiting for its first snapshot. Meanwhile its node keeps its
+/// old rules, and is only told which peer addresses have been released.
 pub(super) enum Revocations {
-    /// Not yet compared with the ledger.
+    /// The peer addresses that the node has in its rules. They have not been compared with the
+    /// ledger yet.
     Unchecked(HeldPeers),
     Following {
-        /// None = no update is due. The first one is due even if it is empty, so that the node acknowledges it.
+        /// The released addresses that still have to be sent, or `None` if no update is due. The
+        /// first update is sent even if it is empty, so that the node acknowledges it.
         unsent: Option<Vec<IpAddr>>,
     },
 }
 
 impl Revocations {
-    /// None = it is not known yet what the node lacks.
+    /// Takes the pending update with the revoked addresses, if there is one. Returns `None` if the
+    /// node's peers have not been compared with the ledger yet.
     pub fn take(&mut self) -> Option<Vec<PolicyUpdate>> {
         let Self::Following { unsent } = self else {
             return None;
@@ -44,19 +51,24 @@ impl Revocations {
 }
 
 impl Hub {
-    /// Whether [`Self::check_held_peers`] has work.
+    /// Returns true if some waiting stream's peer addresses still have to be compared with the
+    /// ledger by [`Self::check_held_peers`].
     pub(crate) fn has_unchecked(&self) -> bool {
         let mut waiting = self.waiting.keys().filter_map(|id| self.streams.get(id));
         !self.addresses.is_recovering()
             && waiting.any(|one| matches!(one.revocations, Some(Revocations::Unchecked(_))))
     }
 
-    /// The ledger must be no older than the groups that the hub has followed.
+    /// Compares the peer addresses in the waiting nodes' rules with the ledger, and queues the
+    /// released ones for revocation. `ledger` must include every event group that the hub has
+    /// already processed.
     pub(crate) fn check_held_peers(&mut self, ledger: &Ledger) {
         let mut checks = 0;
         for (id, opened_at) in &self.waiting {
             if checks < CHECKS_AT_ONCE
-                // An earlier release must not reach a node that knows the next holder already.
+                // Wait until the hub has reached the revision at which the stream was opened.
+                // Otherwise it could later revoke an address for an old release, although the node
+                // already knows its next pod.
                 && self.addresses.revision() >= *opened_at
                 && let Some(stream) = self.streams.get_mut(id)
                 && let Some(Revocations::Unchecked(held)) = &stream.revocations
@@ -100,7 +112,8 @@ impl Hub {
         }
     }
 
-    /// Works out the sets of the nodes that this leader has not heard from, once it has their cluster's facts.
+    /// Determines the peer sets of the nodes that have not connected to this leader, from the
+    /// policies of their pods. This needs the operator's data for their cluster.
     pub(crate) fn infer_sets(&mut self, cluster_of: impl Fn(&str) -> Option<ClusterName>) {
         for node in Vec::from_iter(self.stale_peers.unheard().cloned()) {
             if let Some(cluster) = cluster_of(&node)
@@ -112,7 +125,8 @@ impl Hub {
         }
     }
 
-    /// Forgets the absent nodes that filter nothing any more, and the sets that no node has.
+    /// Forgets the disconnected nodes that no longer enforce policies, and the peer sets that no
+    /// node uses any more.
     pub fn prune(&mut self) {
         self.stale_peers.retain_nodes(|node, cluster| {
             let is_off = cluster.is_some_and(|name| self.switched_off.contains(name));

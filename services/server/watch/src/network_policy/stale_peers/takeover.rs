@@ -1,4 +1,5 @@
-//! What a new leader assumes about the nodes that it has not heard from.
+//! The assumptions that a new leader makes about the peer addresses in the rules of nodes that have
+//! not connected to it yet.
 
 use super::StalePeers;
 use berth_domain::Ledger;
@@ -9,9 +10,12 @@ use std::cmp::Reverse;
 use std::net::IpAddr;
 use tokio::time::Instant;
 
-/// A session outlives its agent's last word by much less than this.
+/// An upper bound on how long a session can stay open after its agent's last renewal. The real time
+/// is much shorter.
 const SILENCE_MS: u64 = 300_000;
-/// Bounds the cost of a review. Older ones are handed out before these in any case.
+/// The maximum number of recently released addresses that a new leader treats as possibly still
+/// admitted. It limits the cost of a review. Addresses released earlier are assigned before these
+/// anyway.
 const SUSPECTS_MAX: usize = 20_000;
 
 impl StalePeers {
@@ -19,9 +23,11 @@ impl StalePeers {
         self.serial > 0
     }
 
-    /// Every node with an agent and pods may admit what was released since it can have fallen silent.
+    /// Initialises the state for a new leader. Every node with an agent and pods is assumed to
+    /// still admit all addresses that were released since it could last have received an update.
     ///
-    /// `first_serial` must differ widely between leaders, because a node repeats its last acknowledgement to the next one.
+    /// `first_serial` must be far from the serial numbers of other leaders, because a node repeats
+    /// its last acknowledgement to the next leader.
     pub(crate) fn take_over(&mut self, ledger: &Ledger, first_serial: u64, now: Instant) {
         self.serial = first_serial.max(1);
         let mut first_expiry = None;
@@ -39,7 +45,8 @@ impl StalePeers {
         }
     }
 
-    /// The nodes that wait for [`Self::infer_sets`].
+    /// Returns the nodes that have no stream and whose cluster is unknown. Their peer sets still
+    /// have to be determined with [`Self::infer_sets`].
     pub(crate) fn unheard(&self) -> impl Iterator<Item = &String> {
         let is_absent = |node: &&String| {
             self.nodes
@@ -49,7 +56,8 @@ impl StalePeers {
         self.unplaced.iter().filter(is_absent)
     }
 
-    /// By the facts, this node's pods use these sets. From now on only removals from them concern it.
+    /// Records that, according to the operator's data, this node's pods use the peer sets `ids`.
+    /// From now on, only removals from those sets affect the node.
     pub(crate) fn infer_sets(&mut self, node: &str, cluster: &ClusterName, ids: Vec<u64>) {
         self.set_cluster(node, cluster);
         let serial = self.serial;
@@ -57,7 +65,9 @@ impl StalePeers {
     }
 }
 
-/// A revision from before any node fell silent. Allocations have both a revision and a time, so they translate between the two.
+/// Returns a revision that every node must have received, because it is older than any node's loss
+/// of contact. Allocations have both a revision and a time, so they are used to convert between the
+/// two.
 fn surely_heard(ledger: &Ledger, first_expiry: Option<Revision>) -> u64 {
     let rows = || ledger.allocations_unordered();
     let alive_at_ms = first_expiry.map_or(ledger.ledger_time_ms(), |expiry| {
@@ -68,7 +78,9 @@ fn surely_heard(ledger: &Ledger, first_expiry: Option<Revision>) -> u64 {
     earlier.map(|row| row.generation.0).max().unwrap_or(0)
 }
 
-/// Not the warm and lent ones: the former leader has kept stale peers from becoming such, where it could.
+/// Returns the addresses that were released after `revision` and are now free or cooling, newest
+/// first. Warm and lent addresses are left out, because the previous leader avoided pre-allocating
+/// addresses that a node still admitted.
 fn released_since(ledger: &Ledger, revision: u64) -> Vec<IpAddr> {
     let rows = ledger.vswitches().flat_map(|row| ledger.addresses(row.id));
     let released = rows.filter_map(|(address, state)| match state {

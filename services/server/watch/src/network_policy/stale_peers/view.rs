@@ -1,4 +1,5 @@
-//! What the leader knows about the peer sets in one node's kernel.
+//! The leader's record of which peer sets (the addresses that policies allow) one node has in its
+//! kernel.
 
 use super::{ACKNOWLEDGED_WITHIN, Entry};
 use berth_domain::id::ClusterName;
@@ -8,37 +9,42 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use tokio::time::Instant;
 
-/// Bounds the memory for 5,000 nodes. A node with more peers counts as having every address.
+/// The maximum number of peer addresses stored for one node, which limits the memory needed for
+/// 5,000 nodes. A node with more is assumed to have every address.
 const LISTED_MAX: usize = 512;
 
 #[derive(Default)]
 pub(super) struct View {
     pub stream: Option<WatcherId>,
     pub cluster: Option<ClusterName>,
-    /// By id, each with the serial of the update that drops it.
+    /// The IDs of the node's peer sets. If an update has removed a set, the value is that update's
+    /// serial number.
     sets: BTreeMap<u64, Option<u64>>,
     older_sets: Option<OlderSets>,
-    /// The serial of the last update that needs an acknowledgement.
+    /// The serial number of the latest update that the node must acknowledge.
     sent: u64,
-    /// Nothing has changed for the node between `sent` and this serial.
+    /// No update has changed the node's peer sets between `sent` and this serial number.
     unchanged_until: u64,
-    /// The node has all removals up to this serial.
+    /// The node has applied all removals up to this serial number.
     applied: u64,
-    /// Since when an acknowledgement is missing.
+    /// The time since which the node has owed an acknowledgement, or `None` if it owes none.
     owed_since: Option<Instant>,
     sent_revision: u64,
-    /// The node knows no later bind. It stops following `sent_revision` when the node stops acknowledging.
+    /// The node's rules contain no allocation newer than this ledger revision. It follows
+    /// `sent_revision` only while the node keeps acknowledging its updates.
     revision: u64,
 }
 
-/// Sets from before the node's stream, whose definitions this leader may not know.
+/// The peer sets that a node had before its current stream began. This leader may not know how they
+/// were defined.
 #[derive(Default)]
 struct OlderSets {
-    /// In ascending order; none = unknown.
+    /// The addresses in these sets in ascending order, or `None` if they are unknown.
     members: Option<Vec<IpAddr>>,
-    /// From this serial on, `View::sets` stands for them.
+    /// The serial number at which these sets were inferred from the node's pods. Later removals are
+    /// checked against `View::sets` instead.
     inferred_at: Option<u64>,
-    /// The serial of the snapshot that replaces them.
+    /// The serial number of the snapshot that replaces these sets.
     dropped_at: Option<u64>,
 }
 
@@ -60,13 +66,15 @@ impl View {
         });
     }
 
-    /// Unless the node has said what it has, that may be any address that was bound up to this revision.
+    /// Assumes that the node may have any address allocated up to `revision` as a peer, unless it
+    /// has reported which ones it has.
     pub(crate) fn assume_any_peers(&mut self, revision: u64) {
         self.older_sets.get_or_insert_default();
         self.revision = self.revision.max(revision);
     }
 
-    /// Its pods' policies use these sets.
+    /// Records that the policies of the node's pods use the peer sets `ids`. Has no effect unless
+    /// the node has older sets with unknown addresses.
     pub(crate) fn infer_sets(&mut self, ids: Vec<u64>, serial: u64) {
         match &mut self.older_sets {
             Some(OlderSets {
@@ -79,7 +87,8 @@ impl View {
         self.sets.extend(ids.into_iter().map(|id| (id, None)));
     }
 
-    /// Returns the serial if the node is to acknowledge it, else 0.
+    /// Records that these updates were sent to the node. Returns `serial` if they change its peer
+    /// sets and so must be acknowledged, and 0 otherwise.
     pub(crate) fn sent(&mut self, serial: u64, updates: &[PolicyUpdate], now: Instant) -> u64 {
         self.unchanged_until = serial;
         if !updates.iter().any(changes_sets) {
