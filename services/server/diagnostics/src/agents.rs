@@ -1,4 +1,5 @@
-//! Findings that come with the agents' sessions: pods with other addresses, second machines, and network problems.
+//! Reports the problems that agents' sessions reveal: pods with unexpected addresses, two machines
+//! with the same node name, and network problems.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;

@@ -1,4 +1,5 @@
-//! The audit's findings and gaps.
+//! Converts the results of the audit, which compares the addresses in use with the ledger, into
+//! findings. Also reports where the audit lacked data.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
@@ -9,10 +10,12 @@ use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// More have one cause.
+/// The maximum number of the audit's gaps that are listed individually. When there are more, they
+/// usually have the same cause.
 const GAPS_NAMED_MAX: usize = 50;
 
-/// What the ledger cannot be compared with, in a sentence each.
+/// Returns one sentence for each node or other source that the audit currently cannot compare with
+/// the ledger.
 pub async fn not_compared(backend: &Backend) -> Result<Vec<String>, Failure> {
     let (ledger, backend) = (
         backend.reads.read_stale(|ledger, _| ledger.clone()).await?,
@@ -29,7 +32,8 @@ pub async fn not_compared(backend: &Backend) -> Result<Vec<String>, Failure> {
     Ok(sentences)
 }
 
-/// The worst first. Blocks.
+/// Returns the problems that the audit has found, worst first. Blocks the thread while an audit
+/// round is running.
 pub(super) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let (findings, gaps) = backend.auditor.findings(ledger);
     let gaps = gaps

@@ -1,4 +1,4 @@
-//! Shares the result of a costly computation among its readers.
+//! Caches the result of an expensive computation, so that several readers can share it.
 
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
@@ -6,13 +6,15 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 
-/// A scrape has two seconds. After this time, a reader that accepts an older result gets the last one.
+/// How long a reader that accepts an older result waits for a new one, before it gets the previous
+/// result. It must be less than the two seconds that a metrics scrape may take.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// An older result is never shown, so that a computation that hangs makes the scrapes stale.
+/// A result older than this is never returned. If the computation hangs, metrics scrapes then
+/// become stale instead of showing old data forever.
 const OUTDATED_AFTER: Duration = Duration::from_secs(120);
 
 pub(crate) struct Cache<T> {
-    /// The lock lets one computation run at a time.
+    /// Held during a computation, so that only one runs at a time.
     turn: Arc<Mutex<()>>,
     last: watch::Sender<Option<Entry<T>>>,
 }
@@ -31,7 +33,9 @@ impl<T: Send + Sync + 'static> Cache<T> {
         }
     }
 
-    /// Returns a result of this raft term. With an `age_max` of zero, its computation began after this call.
+    /// Returns a result from this raft term, and runs `compute` if the cached one is older than
+    /// `age_max`. If `age_max` is zero, the result comes from a computation that started after this
+    /// call.
     pub async fn get(
         &self,
         term: u64,
@@ -53,7 +57,8 @@ impl<T: Send + Sync + 'static> Cache<T> {
                 return Ok(value);
             }
             let last = self.last.clone();
-            // The task outlives a reader that gives up, so its work is not lost.
+            // Compute in a separate task, so that the result is still cached if this reader stops
+            // waiting.
             let task = tokio::spawn(async move {
                 let _turn = turn;
                 let begun = Instant::now();

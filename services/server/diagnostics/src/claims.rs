@@ -1,4 +1,4 @@
-//! Findings about claims that need a person's decision.
+//! Reports problems with claims that need a decision by an administrator.
 
 use crate::finding::{Finding, Subject};
 use crate::workloads::Workloads;
@@ -12,16 +12,18 @@ use berthd_leader::wall_clock::now_wall_ms;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// How long an idle address may take to reach an ENI.
+/// How long a claim's unused address may take to be assigned to an ENI, before its absence is
+/// reported.
 const PARKING_MS: u64 = 30_000;
 
-/// Those whose pod exists, and gets an event.
+/// Returns the problems with claims whose pod exists. These are published as events on that pod.
 pub(crate) fn with_pod(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item = Finding> {
     let all = warnings(ledger, facts).into_iter();
     all.filter(|one| one.pod_exists).map(finding)
 }
 
-/// The others. A claim that has another warning is not also called orphaned.
+/// Returns the problems with claims that have no pod, including orphaned claims and addresses that
+/// are on no ENI. A claim that has another warning is not also reported as orphaned.
 pub(crate) fn without_pod(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item = Finding> {
     let all = warnings(ledger, facts);
     let warned: HashSet<_> = all.iter().map(|one| &one.claim).collect();
@@ -39,9 +41,12 @@ pub(crate) fn without_pod(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item 
         .chain(exposed(ledger))
 }
 
-/// Claims whose addresses the cloud should hold by now. A lost one has its own finding.
+/// Reports the unused claims whose address should be on an ENI by now but is not, so that the cloud
+/// could give it to something else. Claims that have already lost their address are reported
+/// separately.
 fn exposed(ledger: &Ledger) -> Vec<Finding> {
-    // Ledger time stands still between two entries.
+    // Add the wall time since the last raft entry, because ledger time only advances with each
+    // entry.
     let now_ms = ledger.ledger_time_ms() + now_wall_ms().saturating_sub(ledger.wall_time_ms());
     let is_overdue = |claim: &Claim| match claim.state {
         ClaimState::Held { since_ms, .. } => since_ms + PARKING_MS <= now_ms,

@@ -1,4 +1,5 @@
-//! Findings about cloud jobs that do not end, EIPs, and changes that wait after a recovery.
+//! Reports problems with the cloud: jobs that do not finish, addresses that have an Elastic IP
+//! (EIP), and ENI changes that are blocked after a recovery.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
@@ -9,6 +10,7 @@ use berthd_allocator::cloud::state::{Observation, SlowJob};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+/// The maximum number of instances that one message names.
 const INSTANCES_NAMED: usize = 5;
 
 pub(crate) fn findings(ledger: &Ledger, observed: &Observation) -> Vec<Finding> {

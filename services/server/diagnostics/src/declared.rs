@@ -1,4 +1,4 @@
-//! Findings about Berth's own Kubernetes objects.
+//! Reports problems with Berth's own custom resources in Kubernetes.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
@@ -8,13 +8,17 @@ use berthd_facts::declared::{CLAIM, Declared, TEMPLATE};
 use berthd_facts::{Facts, NamedPod};
 use std::cell::LazyCell;
 
-/// What a refused object misses often comes with the same `kubectl apply`.
+/// How long an object must stay refused before that is reported. Whatever it depends on often
+/// arrives moments later from the same `kubectl apply`.
 const REFUSED_FOR_MS: u64 = 10_000;
-/// A deleted object's pods have 30 s to end, by default.
+/// How long an object may stay unapplied for another reason, such as a pending deletion, before
+/// that is reported. A deleted object's pods have 30 s to terminate by default.
 const UNSETTLED_FOR_MS: u64 = 60_000;
+/// The maximum number of pods that one message names.
 const PODS_NAMED_MAX: usize = 3;
 
-/// Objects that stay unapplied, and pods that have lost theirs to an earlier deletion.
+/// Reports the custom resources that remain unapplied, and the pods whose resource was removed by a
+/// deletion that was still in progress when they were installed.
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let pods = LazyCell::new(|| facts.pods().unwrap_or_default());
     let mut found = Vec::new();
@@ -24,7 +28,8 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
                 DeclaredState::Refused => REFUSED_FOR_MS,
                 _ => UNSETTLED_FOR_MS,
             };
-            // Only facts from after the grace period show that it has lasted.
+            // Report the object only if the operator has reported since its grace period ended. An
+            // older report does not show that the problem has lasted.
             if !object.is_gone && !facts.is_heard_since(&cluster, object.since_ms + grace_ms) {
                 continue;
             }

@@ -1,11 +1,13 @@
-//! A machine that is taken away on purpose gets one note, in place of the findings that its absence causes.
+//! Replaces the findings that an absent node would cause with a single note, if that node was
+//! drained or deleted on purpose.
 
 use crate::finding::Finding;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berthd_facts::{Departure, Facts};
 
-/// The finding as it is to be shown; none if a node's departure explains it.
+/// Returns the finding as it should be shown. If it is caused by a node that was removed on
+/// purpose, returns either one note about that node or `None`.
 pub(crate) fn excuse(ledger: &Ledger, facts: &Facts, finding: Finding) -> Option<Finding> {
     let node = &finding.subject.name;
     let is_of_absence = finding.subject.kind == "Node"

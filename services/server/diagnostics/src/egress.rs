@@ -1,4 +1,5 @@
-//! The findings about egress claims, and what `explain` says of them.
+//! Reports problems with egress claims, which give selected pods a shared source address, and
+//! describes these claims for `berthctl explain`.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let statuses = backend.egress.statuses();
     let mut found = Vec::new();
-    // The claims that select each sandbox, the oldest first.
+    // Maps each sandbox's container ID to the egress claims that select it, oldest first.
     let mut selecting = BTreeMap::<&str, Vec<(&Claim, &Egress)>>::new();
     for (claim, egress) in ledger
         .egress_claims()
@@ -83,7 +84,8 @@ fn blocks_low(name: &ClaimName, egress: &Egress) -> Option<Finding> {
         .then(|| Finding::new(Reason::EgressBlocksLow, subject(name), message))
 }
 
-/// The selected pods that run without an address of Berth's.
+/// Reports the pods that an egress claim selects but cannot serve, because they use the host
+/// network or another network plugin.
 fn not_served(ledger: &Ledger, facts: &Facts, name: &ClaimName, egress: &Egress) -> Vec<Finding> {
     let mut found = Vec::new();
     for (pod, fact) in facts.pods_in(&name.cluster, &name.namespace) {
@@ -109,7 +111,8 @@ fn not_served(ledger: &Ledger, facts: &Facts, name: &ClaimName, egress: &Egress)
     found
 }
 
-/// Whether an egress claim's object has this pod's name.
+/// Returns true if the pod name in `asked` is also the name of an egress claim's IPClaim object in
+/// the same namespace.
 pub fn names_a_claim(ledger: &Ledger, asked: &ClaimName) -> bool {
     asked.pod().is_some_and(|object| {
         let name = ClaimName {
@@ -120,7 +123,8 @@ pub fn names_a_claim(ledger: &Ledger, asked: &ClaimName) -> bool {
     })
 }
 
-/// Sentences about the claims that select a pod. `asked` may also be the name of a claim's object.
+/// Returns sentences that describe the egress claims which select a pod. If `asked` is the name of
+/// an egress claim's IPClaim object instead, describes that claim and all its pods.
 pub fn explain(ledger: &Ledger, backend: &Backend, asked: &ClaimName) -> Vec<String> {
     let statuses = backend.egress.statuses();
     let wanted = asked.pod().map_or("", |pod| pod.as_str());

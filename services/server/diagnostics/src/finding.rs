@@ -1,4 +1,5 @@
-//! One thing that is wrong with one subject.
+//! Defines `Finding`: one problem with one object, as shown by `berthctl check`, Kubernetes events
+//! and metrics.
 
 use berth_conventions::reason::{Reason, Severity};
 use berth_domain::Ledger;
@@ -8,38 +9,44 @@ use berth_proto::v1;
 use berthd_leader::wall_clock::now_wall_ms;
 use std::sync::Arc;
 
+/// The length to which a finding's message is shortened.
 const MESSAGE_BYTES_MAX: usize = 4_000;
+/// The length to which a finding's detail is shortened. The detail is part of the finding's ID.
 const DETAIL_BYTES_MAX: usize = 512;
 
+/// One problem with one object, such as a pod, a node or a vSwitch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub reason: Reason,
     pub subject: Subject,
-    /// See [`Finding::about`].
+    /// Distinguishes several findings with the same reason and subject, such as by an address. See
+    /// [`Finding::about`].
     pub detail: Option<String>,
-    /// The cause, and what to do in this case.
+    /// Describes the cause, and what to do about it in this case.
     pub message: String,
-    /// A pod's owner that gets the event too, because its pods come and go: "StatefulSet/db".
+    /// The pod's workload, such as "StatefulSet/db", if it should get the Kubernetes event too.
+    /// That helps because its pods may be short-lived.
     pub workload: Option<String>,
-    /// The message is an agent's.
+    /// True if the message was written by a node's agent.
     pub is_from_agent: bool,
-    /// The one that is in force.
+    /// An administrator's acknowledgement of this finding, if one is currently in effect.
     pub acknowledgement: Option<Arc<Acknowledgement>>,
 }
 
-/// What a finding is about.
+/// The object that a finding is about.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Subject {
-    /// As Kubernetes has it, if it has the object: "Pod", "VSwitch", "Member".
+    /// The object's kind, such as "Pod", "VSwitch" or "Member". For a Kubernetes object, this is
+    /// its Kubernetes kind.
     pub kind: String,
-    /// Empty if it belongs to no single Kubernetes cluster.
+    /// The object's Kubernetes cluster. Empty if it does not belong to a single cluster.
     pub cluster: String,
     pub namespace: String,
     pub name: String,
 }
 
 impl Subject {
-    /// One without a namespace.
+    /// Creates the subject for an object that has no namespace or cluster.
     pub fn named(kind: &str, name: impl ToString) -> Self {
         Self {
             kind: kind.into(),
@@ -52,7 +59,7 @@ impl Subject {
         Self::named("Node", name)
     }
 
-    /// Berth's servers as a whole.
+    /// Creates the subject that stands for Berth's servers as a whole.
     pub fn cluster(ledger: &Ledger) -> Self {
         Self::named("Cluster", ledger.cluster())
     }
@@ -65,14 +72,15 @@ impl Subject {
         }
     }
 
-    /// The pod that has this allocation.
+    /// Creates the subject for the pod that has this allocation.
     pub fn holder(row: &Allocation) -> Self {
         Self::pod(&row.key.cluster, &row.pod.namespace, &row.pod.name)
     }
 }
 
 impl Finding {
-    /// The message may quote a team's annotation, so it is shortened and escaped here.
+    /// Creates a finding. The message is escaped and shortened, because it may quote an annotation
+    /// that any user can write.
     pub fn new(reason: Reason, subject: Subject, message: String) -> Self {
         Self {
             reason,
@@ -85,7 +93,8 @@ impl Finding {
         }
     }
 
-    /// Names the peer, range or address, so that an acknowledgement does not cover the subject's others.
+    /// Adds the peer, range or address that this finding concerns. It becomes part of the ID, so
+    /// that acknowledging this finding does not hide others about the same object.
     pub fn about(self, detail: impl ToString) -> Self {
         Self {
             detail: Some(printable(detail.to_string(), DETAIL_BYTES_MAX)),
@@ -97,7 +106,8 @@ impl Finding {
         self.reason.severity(&self.subject.kind)
     }
 
-    /// Acknowledgements store it, so it must stay the same under every leader and release.
+    /// Returns the finding's ID, made of its reason, subject and detail. Acknowledgements store
+    /// this ID, so it must stay the same across leaders and releases.
     pub fn id(&self) -> String {
         let Subject {
             kind,
@@ -114,9 +124,10 @@ impl Finding {
     }
 }
 
-/// Escapes what would steer a terminal. A long text loses its middle, because a message ends with what to do.
+/// Escapes characters that could control a terminal, and shortens the text to about `bytes_max`.
+/// The middle is removed rather than the end, because a message ends with the advice.
 fn printable(mut text: String, bytes_max: usize) -> String {
-    // Controls, and the marks that reverse the direction of writing.
+    // Escape control characters, and the Unicode marks that change the writing direction.
     let is_unsafe = |letter: char| {
         letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
@@ -139,7 +150,8 @@ fn printable(mut text: String, bytes_max: usize) -> String {
     text
 }
 
-/// Gives each finding its acknowledgement.
+/// Attaches to each finding the acknowledgement that is currently in effect for it, if there is
+/// one.
 pub fn with_acknowledgements(mut findings: Vec<Finding>, ledger: &Ledger) -> Vec<Finding> {
     let rows = ledger.acknowledgements();
     if rows.is_empty() {
@@ -164,7 +176,8 @@ pub fn encode_acknowledgement(row: &Acknowledgement) -> v1::Acknowledgement {
     }
 }
 
-/// For the crates below this one, which name only reason, subject and message.
+/// Converts the problems reported by lower-level crates, which only provide a reason, a subject and
+/// a message.
 impl From<v1::Trouble> for Finding {
     fn from(trouble: v1::Trouble) -> Self {
         let subject = Subject {

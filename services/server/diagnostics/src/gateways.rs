@@ -1,4 +1,5 @@
-//! Where a subnet has no gateway, a bridge takes its first address, and a pod may have had that before.
+//! Reports pods that have the address which a node's bridge would use as its gateway. If a subnet
+//! has no gateway, a bridge takes its first address, which a pod may already have.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
@@ -8,7 +9,8 @@ use berth_domain::row::VSwitch;
 use berthd_leader::Backend;
 use std::net::IpAddr;
 
-/// The addresses that a bridge would take.
+/// Returns the addresses that a bridge would take as its gateway: the first address of each routed
+/// subnet that has no gateway.
 pub fn implied(row: &VSwitch) -> impl Iterator<Item = IpAddr> {
     row.subnets()
         .filter(|subnet| row.kind == NetworkKind::Routed && subnet.gateway.is_none())

@@ -1,4 +1,5 @@
-//! The findings that only the leader knows. They walk all pods, so the periodic readers of a large cluster share them.
+//! Computes the findings that only the leader has the data for. That scans all pods, so in a large
+//! cluster periodic readers share a cached result.
 
 use crate::cache::Cache;
 use crate::finding::{Finding, with_acknowledgements};
@@ -12,13 +13,17 @@ use berthd_watch::network_policy::NetworkPolicies;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A cluster with fewer pods and claims is cheap to check, so every reader gets fresh findings.
+/// Results are only cached if the cluster has at least this many pods and claims. A smaller cluster
+/// is cheap to check, so every reader gets fresh findings.
 const SHARED_FROM_ROWS: usize = 5_000;
-/// The age grows as the cost does, which keeps the findings at a few per cent of a core.
+/// How much the allowed age of a cached result grows for each pod or claim. It grows with the cost
+/// of the computation, which keeps that at a few percent of one core.
 const AGE_PER_ROW: Duration = Duration::from_micros(200);
+/// The longest time for which a cached result is reused, however large the cluster is.
 const AGE_MAX: Duration = Duration::from_secs(30);
 
-/// One per process; clones share the last result.
+/// Computes and caches the findings that only the leader can produce. There is one per process, and
+/// its clones share the cached result.
 #[derive(Clone)]
 pub struct LeaderFindings {
     backend: Backend,
@@ -28,23 +33,25 @@ pub struct LeaderFindings {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// The findings include every change before the call.
+    /// The findings must reflect every change made before the call.
     Fresh,
-    /// A large cluster's findings may be those of an earlier call. Their acknowledgements are current.
+    /// In a large cluster, the findings may come from an earlier computation. Their
+    /// acknowledgements are always current.
     Recent,
 }
 
 #[derive(Clone, Default)]
 pub struct Found {
-    /// The findings that become Kubernetes events.
+    /// The findings about pods, nodes and other objects, which are published as Kubernetes events.
     pub of_objects: Vec<Finding>,
-    /// Leaked addresses, and claims without a pod.
+    /// The findings that have no pod to report on: leaked addresses, and problems with claims that
+    /// have no pod.
     pub of_holders: Vec<Finding>,
-    /// The note that a new leader's findings are not complete yet.
+    /// Set if this leader is new and still lacks some reports, so that its findings are incomplete.
     pub reports_pending: Option<Finding>,
-    /// The audit's gaps, in a sentence each.
+    /// One sentence for each source that the audit could not compare with the ledger.
     pub not_compared: Vec<String>,
-    /// The number of interfaces that should have a static address, and have a dynamic one.
+    /// The number of pod interfaces that should have a static address, but have a dynamic one.
     pub not_static: usize,
 }
 
@@ -57,7 +64,8 @@ impl LeaderFindings {
         }
     }
 
-    /// Fails unless a quorum confirms that this replica leads.
+    /// Returns the leader's findings. Fails unless a quorum confirms that this replica is the
+    /// leader.
     pub async fn get(&self, freshness: Freshness) -> Result<Found, Failure> {
         let reads = &self.backend.reads;
         let ledger = reads.read(Ledger::clone).await?;
@@ -78,7 +86,8 @@ impl LeaderFindings {
 
     async fn compute(self) -> Result<Found, Failure> {
         let backend = &self.backend;
-        // The reports are checked first, so that the findings are complete if none is pending.
+        // Check for missing reports first, so that the findings computed afterwards are complete if
+        // none was missing.
         let asked = backend.clone();
         let reports_pending = backend
             .reads
@@ -92,7 +101,8 @@ impl LeaderFindings {
             of_holders: warnings::without_pods(backend).await?,
             not_compared: audit::not_compared(backend).await?,
         };
-        // A deposed leader forgets its facts, and would find nothing.
+        // Fail if this replica has lost the leadership meanwhile. It has then discarded the
+        // operator's reports, and would wrongly find no problems.
         if !backend.reads.role().leads() {
             return Err(backend.reads.not_leader());
         }

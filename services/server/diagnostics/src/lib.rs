@@ -1,8 +1,10 @@
-//! What only observes: findings, forecasts, maps and search.
+//! Read-only diagnostics: findings (the problems that `berthctl check` reports), forecasts of
+//! subnet usage, address maps and search.
 //!
-//! Knows nothing of gRPC calls, or of how to change the ledger.
+//! This crate knows nothing of gRPC calls, or of how to change the ledger.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// Forbid `println!` and `eprintln!`, which panic if their output pipe is closed. Use
+// berth_conventions::output instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod audit;

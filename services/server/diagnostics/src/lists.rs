@@ -1,19 +1,25 @@
-//! Arranges findings for their readers, within the size of one answer.
+//! Sorts and limits findings for `berthctl check` and for Kubernetes events, so that they fit into
+//! one reply.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::{Reason, Severity};
 use berth_proto::v1;
 use std::collections::{BTreeMap, HashMap};
 
-/// With ids and acknowledgements, they fit into one gRPC message.
+/// The maximum number of findings in one reply, chosen so that they fit into one gRPC message
+/// together with their IDs and acknowledgements.
 const FINDINGS_MAX: usize = 2_000;
-/// On average, for a finding's message and names.
+/// The average size allowed for each finding's message and names. Multiplied by the maximum count,
+/// it gives the size limit of a list.
 const BYTES_PER_FINDING: usize = 1_200;
-/// More is of one cause, and nobody reads it.
+/// The maximum number of Kubernetes events in one reply. More than that usually have the same
+/// cause, and would not be read.
 const EVENTS_MAX: usize = 1_000;
+/// The maximum number of events about NetworkPolicies in one reply, in addition to `EVENTS_MAX`.
 const POLICY_EVENTS_MAX: usize = 500;
 
-/// For `check`, `status` and the console, the worst first.
+/// Builds the list of findings for `berthctl check`, `berthctl status` and the console, with the
+/// most severe first.
 pub fn report(mut all: Vec<Finding>) -> v1::ListWarningsResponse {
     all.sort_by_key(|one| (one.acknowledgement.is_some(), one.severity()));
     let totals = count_by_reason(&all);
@@ -43,7 +49,8 @@ pub fn report(mut all: Vec<Finding>) -> v1::ListWarningsResponse {
     report
 }
 
-/// What becomes a Kubernetes event. An agent's problems of one reason are one event, and a pod's workload may get its own.
+/// Returns the findings to publish as Kubernetes events. An agent's problems with the same reason
+/// are merged into one event, and a pod's workload may get an event of its own.
 pub fn events(all: &[Finding]) -> Vec<Finding> {
     let mut problems = HashMap::<_, usize>::new();
     for one in all.iter().filter(|one| one.is_from_agent) {
@@ -65,7 +72,8 @@ pub fn events(all: &[Finding]) -> Vec<Finding> {
     events
 }
 
-/// As many events as the operator gets at once; those of NetworkPolicies come last.
+/// Returns the events to publish, limited to as many as the operator gets in one reply. Those about
+/// NetworkPolicies come last.
 pub fn first_events(all: &[Finding]) -> Vec<Finding> {
     let (of_policies, others) = events(all)
         .into_iter()
@@ -91,7 +99,8 @@ fn of_workload(of_pod: &Finding) -> Option<Finding> {
     })
 }
 
-/// Keeps the order. The reasons share the room equally, so a blocked port that troubles every node hides no waiting pod.
+/// Limits the number and the total size of the findings, keeping their order. Each reason gets an
+/// equal share, so that a problem on every node, such as a blocked port, cannot hide a waiting pod.
 fn limited(all: Vec<Finding>, count_max: usize) -> Vec<Finding> {
     let mut counts = HashMap::<Reason, usize>::new();
     let mut ranked = Vec::new();
@@ -115,7 +124,8 @@ fn limited(all: Vec<Finding>, count_max: usize) -> Vec<Finding> {
 
 fn listed_max(reason: &Reason) -> usize {
     match reason {
-        // Many of these have one cause.
+        // List only a few findings with these reasons, because many of them usually have the same
+        // cause.
         Reason::AddressLeaked
         | Reason::ClaimLost
         | Reason::NodeSilent

@@ -1,4 +1,5 @@
-//! Finds running pods that have something else than their request or their network's definition says, and annotations without effect.
+//! Finds running pods whose addresses differ from what they request or from their network's CNI
+//! configuration, and annotations that have no effect.
 
 mod bandwidth;
 mod definitions;
@@ -20,13 +21,14 @@ use running::{FreeSlots, Running};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A pod's allocation, and what is wrong with it; a sentence each.
+/// A pod's allocation that differs from what the pod requests, with a description of each
+/// difference.
 pub struct Mismatch {
-    /// The allocation that the pod has now.
+    /// The pod's current allocation.
     pub allocation: Arc<Allocation>,
-    /// "shop/db-0 should have a static address ..."
+    /// One sentence for each difference, such as "shop/db-0 should have a static address ...".
     pub warnings: Vec<String>,
-    /// Whether it should be static and is not.
+    /// True if the interface should have a static address, but has a dynamic one.
     pub is_dynamic: bool,
     pub reason: Reason,
 }
@@ -34,13 +36,15 @@ pub struct Mismatch {
 // === impl Mismatch ===
 
 impl Mismatch {
-    /// Whether `berthctl check` fails for it. The others are only warnings, because a cluster may have them from before an upgrade.
+    /// Returns true if this mismatch makes `berthctl check` fail. Other mismatches are only
+    /// warnings, because a cluster may have them from before an upgrade.
     pub fn fails_check(&self) -> bool {
         self.reason.severity("Pod") == Severity::Error
     }
 }
 
-/// Of all pods, or of one, oldest bind first, by what this replica has applied. None on one that does not lead, for it knows no facts.
+/// Returns the mismatches of all pods, or only of `pod`, with the oldest allocation first. Uses a
+/// stale read. Returns an empty list on a follower, which does not have the operator's reports.
 pub async fn of(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mismatch>, Failure> {
     if !backend.reads.role().leads() {
         return Ok(Vec::new());
@@ -49,7 +53,8 @@ pub async fn of(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mismat
     let (facts, pod) = (backend.reads.facts().clone(), pod.cloned());
     let defined = backend.admission.definitions();
     let sessions = backend.sessions.sessions.clone();
-    // There may be a hundred thousand pods, and this thread serves everybody.
+    // Search on a blocking thread. There may be a hundred thousand pods, and the current thread
+    // serves all requests.
     let found = tokio::task::spawn_blocking(move || {
         let mut pods = asking(&ledger, &facts);
         let slots = FreeSlots::of(&ledger, &facts, &pods);
@@ -82,7 +87,8 @@ pub async fn of(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mismat
     })
 }
 
-/// How many of these pods run outside the vSwitches or security groups that their rules give them. [`of`] names each.
+/// Counts those of `pods` that do not use the vSwitches or security groups which their
+/// PodNetworking rule specifies. [`of`] lists these pods individually.
 pub fn count_outside_rule(ledger: &Ledger, facts: &Facts, pods: &[&NamedPod]) -> usize {
     let slots = FreeSlots::of(ledger, facts, &[]);
     let is_outside = |named: &NamedPod| {
@@ -107,7 +113,8 @@ pub fn count_outside_rule(ledger: &Ledger, facts: &Facts, pods: &[&NamedPod]) ->
     staying.filter(|pod| is_outside(pod)).count()
 }
 
-/// The request of the pod's first interface, or of `eth0` while it has none.
+/// Returns what the pod requests for its first interface, or for `eth0` if it has no allocation
+/// yet.
 pub fn first_request(backend: &Backend, ledger: &Ledger, pod: &Pod) -> AddressRequest {
     let rows = running::rows(ledger, &pod.named);
     let Some(row) = rows.first() else {
@@ -125,7 +132,8 @@ pub fn first_request(backend: &Backend, ledger: &Ledger, pod: &Pod) -> AddressRe
     Running { row, rows: &rows }.request(ledger, pod, peer_annotations)
 }
 
-/// The pods that can differ from their requests: those with an annotation, an unused claim, a template or a rule.
+/// Returns the pods that request something specific, and so could differ from their request. These
+/// have an annotation, an unused claim, a claim template or a PodNetworking rule.
 fn asking(ledger: &Ledger, facts: &Facts) -> Vec<NamedPod> {
     let has_selectors = ledger.pod_networkings().len() + ledger.claim_templates().len() > 0;
     let unused = ledger
@@ -179,7 +187,7 @@ fn of_pod(
         };
         let mut found = comparison.differences();
         let mut ignored = Vec::from_iter(ignored::never_asked_for(ledger, row));
-        // What is about the whole pod is said once.
+        // Report problems that concern the whole pod only once, with its first interface.
         if running.is_first() {
             let strange = unknown(annotations).chain(socket_services(annotations).err());
             found.extend(strange.map(|text| (Reason::UnknownAnnotation, text)));
@@ -206,7 +214,8 @@ fn of_pod(
     rows.iter().filter_map(mismatch).collect()
 }
 
-/// What a suggested `berthctl` command needs at its end to find a pod of this cluster.
+/// Returns the `--cluster` option that a suggested `berthctl` command needs for a pod in this
+/// cluster. Empty for the default cluster.
 pub fn cluster_flag(cluster: &ClusterName) -> String {
     match cluster.as_str() {
         "default" => String::new(),

@@ -1,4 +1,5 @@
-//! One node's stream of Kubernetes' Services. It pulls from the facts' logs, so a slow node holds no queue.
+//! The stream that sends Kubernetes Services to one node. Each stream reads from shared change logs
+//! at its own pace, so a slow node needs no queue of its own.
 
 use berth_client::http2::encode;
 use berth_domain::id::NodeName;
@@ -11,44 +12,50 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// A node that misses two of these updates leaves its Services to kube-proxy.
+/// How often a node is told the age of its Service data if nothing else is sent. A node that misses
+/// two of these updates hands its Services over to kube-proxy.
 const AGE_EVERY: Duration = Duration::from_secs(1);
-/// A change costs one update per watcher, so the pause after an update grows with their number. Changes during the pause coalesce.
+/// How much the pause after an update grows for each watcher, because a change costs one update per
+/// watcher. Changes made during the pause are sent together.
 const PAUSE_PER_WATCHER: Duration = Duration::from_micros(100);
+/// The longest pause after an update, however many nodes are watching.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
 
-/// Makes the watchers of one listener, and counts them.
+/// Creates the Service watchers for one listener. Its reference count gives the number of watchers.
 #[derive(Clone)]
 pub struct Services(Arc<Reads>);
 
-/// One node's place in the stream.
+/// One node's position in the stream of Services.
 pub struct Watcher {
     services: Services,
     node: NodeName,
-    /// None while the cluster's Services are not known.
+    /// Reads the change logs of the node's cluster. `None` while that cluster's Services are not
+    /// known.
     reader: Option<Reader>,
 }
 
 struct Reader {
     logs: ServiceLogs,
-    /// In the common log, and in that of the opt-outs. None = a snapshot is due.
+    /// This node's positions in the cluster's shared log of Services, and in its own log of pods
+    /// that opt out. `None` if it needs a snapshot.
     positions: Option<(u64, u64)>,
     is_synced: bool,
-    /// As the node was last told.
+    /// Whether an operator was connected, as last reported to the node.
     has_source: bool,
     pause_until: Instant,
-    /// The node's pods may have changed.
+    /// True if the pods scheduled on the node may have changed, so that they must be read again.
     are_pods_due: bool,
     pods: Option<ScheduledPods>,
 }
 
 impl Services {
-    /// Costs nothing until a node watches.
+    /// Creates the source of Service streams. It does no work until a node starts watching.
     pub fn new(reads: Reads) -> Self {
         Self(Arc::new(reads))
     }
 
-    /// Begins a stream. Only the leader does, because only it has facts.
+    /// Starts a node's stream of Services. This only works on the leader, because only the leader
+    /// receives the operator's reports.
     pub async fn watch(&self, node: NodeName) -> Result<Watcher, Failure> {
         self.0.read(|_| ()).await?;
         Ok(Watcher {
@@ -58,7 +65,8 @@ impl Services {
         })
     }
 
-    /// Each watcher has a clone.
+    /// Returns how long a watcher pauses after an update. The number of watchers is taken from the
+    /// reference count, because each one holds a clone.
     fn pause(&self) -> Duration {
         let watchers = u32::try_from(Arc::strong_count(&self.0)).unwrap_or(u32::MAX);
         (PAUSE_PER_WATCHER * watchers).min(PAUSE_MAX)
@@ -66,7 +74,8 @@ impl Services {
 }
 
 impl Watcher {
-    /// Waits for the next gRPC messages to send.
+    /// Waits for the next encoded gRPC messages to send to the node. Returns at least once per
+    /// `AGE_EVERY`.
     pub async fn next(&mut self) -> Vec<Bytes> {
         if let Ok(news) = timeout_at(Instant::now() + AGE_EVERY, self.news()).await {
             return news;
@@ -74,7 +83,8 @@ impl Watcher {
         let Some(reader) = &mut self.reader else {
             return vec![encode(&ServiceUpdate::default())];
         };
-        // The age must cover changes that still wait for the end of a pause.
+        // Send any changes that are waiting for the end of a pause too, because the age in this
+        // update claims that the node has them.
         reader.is_synced = false;
         reader.pull(self.services.0.facts(), &self.node)
     }
@@ -84,7 +94,8 @@ impl Watcher {
             let Some(reader) = &mut self.reader else {
                 match self.services.0.facts().service_logs(self.node.as_str()) {
                     Ok(logs) => self.reader = Some(Reader::new(logs)),
-                    // The facts hold the sender, so this cannot fail.
+                    // The wait cannot fail, because the sender lives as long as the store of the
+                    // operator's reports.
                     Err(mut news) => drop(news.changed().await),
                 }
                 continue;
@@ -115,7 +126,8 @@ impl Reader {
         }
     }
 
-    /// None if the logs have closed. An opt-out ends a pause, because its pod is about to start.
+    /// Waits until there may be something to send, or returns `None` if the logs have been closed.
+    /// A pod's opt-out ends the pause early, because that pod is about to start.
     async fn changed(&mut self) -> Option<()> {
         if !self.is_synced {
             return Some(());
@@ -133,7 +145,8 @@ impl Reader {
         }
     }
 
-    /// Returns whether they have changed.
+    /// Reads the pods scheduled on the node again, if they may have changed. Returns true if they
+    /// did change.
     fn refresh_pods(&mut self, facts: &Facts, node: &NodeName) -> bool {
         if !std::mem::take(&mut self.are_pods_due) {
             return false;
@@ -142,9 +155,10 @@ impl Reader {
         std::mem::replace(&mut self.pods, pods) != self.pods
     }
 
-    /// Empty if the node lacks nothing.
+    /// Returns the messages that the node still needs, or an empty list if it is up to date.
     fn pull(&mut self, facts: &Facts, node: &NodeName) -> Vec<Bytes> {
-        // Both before the logs, so that the node has all the changes and opt-outs that they vouch for.
+        // Read the age and the pods before the logs, so that the node gets all the changes and
+        // opt-outs that these two values imply.
         let age_ms = facts.live_age_ms(&self.logs.cluster);
         self.is_synced &= self.has_source == age_ms.is_some();
         self.has_source = age_ms.is_some();

@@ -1,4 +1,5 @@
-//! Finds bandwidth annotations without effect. It goes by what the agent sees in the kernel, because a pod may be older than the conflist.
+//! Finds pods whose bandwidth annotations have no effect. This uses what the agent sees in the
+//! kernel rather than the CNI configuration, because a pod may be older than that configuration.
 
 use super::Mismatch;
 use berth_conventions::annotations::{BANDWIDTH, TERWAY_BANDWIDTH};
@@ -37,7 +38,8 @@ pub(super) fn find(ledger: &Ledger, sessions: &Sessions, pod: &NamedPod) -> Opti
     })
 }
 
-/// The rest of a sentence about the pod.
+/// Describes the pod's ineffective bandwidth annotations and how to fix them, as text that follows
+/// the pod's name. Returns `None` if there are none.
 fn warning(
     annotations: &BTreeMap<String, String>,
     unshaped: &Unshaped,

@@ -1,4 +1,5 @@
-//! Finds networks that go on although they disagree with their definitions. Each gets one warning, on one of its pods.
+//! Finds networks that keep working although their pods or vSwitch disagree with their CNI
+//! configuration. Each network's warnings are reported once, on one of its pods.
 
 use super::Mismatch;
 use berth_conventions::reason::Reason;
@@ -10,13 +11,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The pods of a network in one namespace.
+/// A summary of the pods that use one network in one namespace.
 struct Pods<'a> {
     definition: &'a Definition,
-    /// The newest that is outside the ranges, else the newest.
+    /// The pod to report the warnings on: the newest one outside the network's ranges, or else the
+    /// newest of all.
     example: &'a Arc<Allocation>,
     outside: usize,
-    /// Some are older than the upgrade, or have an exception from the definition.
+    /// True if some of the pods got their addresses before Berth applied the network's settings, or
+    /// were exempted from them.
     is_legacy: bool,
 }
 
@@ -64,7 +67,8 @@ fn networks<'a>(
                 .iter()
                 .any(|one| one.subnet.contains(*at))
         };
-        // It has followed another definition of this name, or this one before it got another subnet.
+        // Skip a pod that got its address under a different configuration: another network of the
+        // same name, or this one before its subnet changed.
         if row.provenance() == Provenance::Defined
             && !definition.subnets.is_empty()
             && !row.addresses.iter().any(own)
@@ -108,7 +112,9 @@ fn disagreements(ledger: &Ledger, pods: &Pods<'_>) -> Vec<String> {
     found
 }
 
-/// A smaller subnet is harmless, and so is a gateway of its own that the vSwitch never assigns.
+/// Describes a conflict between the network's CNI configuration and its vSwitch, if there is one. A
+/// smaller subnet is harmless, and so is a different gateway that the vSwitch never assigns to a
+/// pod.
 fn vswitch_disagreement(pods: &Pods<'_>, row: &VSwitch) -> Option<String> {
     let definition = pods.definition;
     if pods.is_legacy {
@@ -138,7 +144,8 @@ fn implied_gateway(pods: &Pods<'_>, row: &VSwitch) -> Option<String> {
     ))
 }
 
-/// Equal ranges are shared on purpose.
+/// Returns a warning if the ranges of two different networks overlap. Identical ranges are not
+/// reported, because they are shared on purpose.
 fn overlap(one: &Pods<'_>, other: &Pods<'_>) -> Option<String> {
     let (own, its, network) = (one.definition, other.definition, &other.example.key.network);
     let is_same = (&own.ranges, &own.network_name) == (&its.ranges, &its.network_name);

@@ -1,4 +1,5 @@
-//! Compares one interface of a running pod with its request, and says which command mends a difference.
+//! Compares one interface of a running pod with what the pod requests, and suggests the command
+//! that fixes each difference.
 
 use super::cluster_flag;
 use super::running::{FreeSlots, Running};
@@ -13,7 +14,7 @@ use berthd_allocator::request::{
 use berthd_facts::Facts;
 use berthd_facts::annotations::{ADDRESS_ANNOTATION, STATIC_ANNOTATION, Said, VSWITCH_ANNOTATION};
 
-/// A reason, and the rest of a sentence about the pod.
+/// The reason for a finding, and its message as text that follows the pod's name.
 type Difference = (Reason, String);
 
 pub(super) struct Comparison<'a> {
@@ -25,7 +26,8 @@ pub(super) struct Comparison<'a> {
     pub request: &'a AddressRequest,
 }
 
-/// The annotation of another address manager, if that is the source.
+/// Returns the annotation if the request comes from an annotation of another IPAM plugin, rather
+/// than one of Berth's own.
 fn of_peer(source: &Source) -> Option<&Said> {
     match source {
         Source::Annotation(said) if !said.name.starts_with(OWN) => Some(said),
@@ -45,7 +47,8 @@ fn difference(source: &Source, wanted: &str, actual: &str, remedy: &str) -> Diff
 }
 
 impl Comparison<'_> {
-    /// A wrong claim explains a wrong address, and that a wrong vSwitch, so only the first of those is named.
+    /// Returns the ways in which the interface differs from its request. A wrong claim causes a
+    /// wrong address, which in turn causes a wrong vSwitch, so only the first of those is reported.
     pub fn differences(&self) -> Vec<Difference> {
         let place = self
             .claim()
@@ -56,7 +59,9 @@ impl Comparison<'_> {
         all.into_iter().flatten().collect()
     }
 
-    /// What an annotation, a template or a person's claim says in the rule's place does not count.
+    /// Returns true if the interface does not use the vSwitch or security groups that its
+    /// PodNetworking rule specifies. Settings that an annotation, a template or a manually created
+    /// claim overrides are ignored.
     pub fn is_outside_rule(&self) -> bool {
         let AddressRequest {
             vswitches, groups, ..
@@ -71,7 +76,9 @@ impl Comparison<'_> {
         let is_reported = self.pod.has_labels;
         let refusals = [
             asked.shared.checked().err(),
-            // What only the runtime has said lacks the owner, and long values are cut.
+            // Check the policy and the addresses fully only if the operator has reported the pod.
+            // The data from the container runtime lacks the pod's owner, and has long values
+            // truncated.
             asked
                 .policy
                 .checked()
@@ -88,7 +95,7 @@ impl Comparison<'_> {
         Some((Reason::AnnotationIgnored, text))
     }
 
-    /// Finds an interface without the claim that it should have.
+    /// Reports an interface that should have a static address from a claim, but does not.
     pub fn claim(&self) -> Option<Difference> {
         let Part::Set(wanted, source) = &self.request.claim else {
             return None;
@@ -100,7 +107,9 @@ impl Comparison<'_> {
         }
         let annotated = self.request.asked.addresses.get();
         let is_dynamic = row.claim.is_none();
-        // An owner's later declaration is no fault of Berth's, and neither is an overflow.
+        // Only count this as an error if Berth should have assigned the static address. That is not
+        // the case if the claim was declared after the pod started, or if its template allows
+        // overflow to dynamic addresses.
         let mut is_error = is_dynamic && annotated.is_none();
         let remedy = match (wanted, existing) {
             (Wanted::Slot(template), _) => {
@@ -156,7 +165,8 @@ impl Comparison<'_> {
                     self.create(&own.identity.to_string())
                 );
                 match source {
-                    // A claim that a person has made no longer follows the rule's edits.
+                    // For a rule, suggest a restart first, because a manually created claim would
+                    // no longer follow changes to the rule.
                     Source::Rule(_) => format!("{}, or {keep}", self.restart()),
                     _ => keep,
                 }
@@ -175,7 +185,8 @@ impl Comparison<'_> {
         Some((reason, text))
     }
 
-    /// Finds a key or a slot that the pod's own claim keeps it from.
+    /// Reports a pod that requests a shared claim or a template's slot, but does not get it because
+    /// its own claim takes precedence.
     fn overridden(&self) -> Option<Difference> {
         let own = self.held().filter(|claim| claim.name.pod().is_some())?;
         let asked = &self.request.asked;
@@ -217,7 +228,9 @@ impl Comparison<'_> {
             return None;
         };
         let Running { row, rows } = self.running;
-        // What names no interface leaves out those whose network names a vSwitch.
+        // A request that names no interface only applies to the pod's first one, and is also
+        // satisfied if any other interface is in the vSwitch. The other networks may name their own
+        // vSwitches.
         let is_exact = matches!(source, Source::Annotation(said) if said.is_exact);
         let is_anothers =
             !self.running.is_first() || rows.iter().any(|other| wanted.contains(&other.vswitch));
@@ -254,7 +267,8 @@ impl Comparison<'_> {
         let eni = self.ledger.eni_named(row.node, row.eni.as_ref()?)?;
         let (wanted, source) = match &self.request.groups {
             Part::Set(wanted, source) => (wanted.as_slice(), source.clone()),
-            // A rule that names no groups gives the pool's. Other ENIs get those by themselves.
+            // A rule without security groups implies those of the pool. Only check ENIs with their
+            // own groups, because the others follow the pool automatically.
             Part::Open if !eni.follows_pool() => {
                 let node = self.ledger.node(row.node)?;
                 let pool = self.ledger.node_pool(node.pool?)?;
@@ -277,7 +291,8 @@ impl Comparison<'_> {
     }
 
     fn policy(&self) -> Option<Difference> {
-        // A template overrides the annotation, which its author should hear.
+        // Prefer the policy from the pod's annotation, so that its author learns when a template
+        // overrides it.
         let asked = &self.request.asked.policy;
         let policy = asked.annotation().map_or(&self.request.policy, |_| asked);
         let Part::Set(wanted, source) = policy else {
@@ -319,7 +334,8 @@ impl Comparison<'_> {
         ))
     }
 
-    /// `known` is Berth's annotation for what is wanted.
+    /// Describes an interface that does not have what `source` requests. If the source is another
+    /// IPAM plugin's annotation, suggests using Berth's annotation `known` instead.
     fn misplaced(&self, source: &Source, known: &str, wanted: &str, remedy: &str) -> Difference {
         let row = self.running.row;
         let interface = &row.key.interface;
@@ -339,7 +355,8 @@ impl Comparison<'_> {
         difference(source, wanted, &actual, remedy)
     }
 
-    /// A template binds only the pods that have its slots.
+    /// Returns true if the request comes from a claim template, but the pod has none of its slots.
+    /// The template's settings then do not apply to the pod.
     fn has_overflowed(&self, source: &Source) -> bool {
         let own = self.held().and_then(|claim| claim.name.template());
         matches!(source, Source::Template(template) if own.as_ref() != Some(&template.name))
@@ -351,7 +368,7 @@ impl Comparison<'_> {
             .map(|claim| &**claim)
     }
 
-    /// The claim that the interface has, if the pod's replacement would get it too.
+    /// Returns the interface's claim, if a replacement pod would get the same claim.
     fn kept(&self) -> Option<&Claim> {
         self.request
             .existing
@@ -372,7 +389,9 @@ impl Comparison<'_> {
         )
     }
 
-    /// A claim changes only without a holder, and a controller would replace a deleted pod at once.
+    /// Returns the advice for changing the pod's claim with `berthctl claim`. A claim can only
+    /// change while no pod uses it, and a controller would replace a deleted pod at once, so the
+    /// workload must be scaled down.
     fn change_claim(&self, arguments: &str) -> String {
         if self.request.claim_gives_way(self.ledger, self.facts) {
             return self.restart();
@@ -382,7 +401,8 @@ impl Comparison<'_> {
         )
     }
 
-    /// The command that creates a claim with the policy that the pod asks for.
+    /// Returns the `berthctl` command that creates a claim for the pod, with the release policy
+    /// that the pod requests.
     fn create(&self, identity: &str) -> String {
         let pod = &self.pod.named;
         let vswitch = self.ledger.vswitch(self.running.row.vswitch);

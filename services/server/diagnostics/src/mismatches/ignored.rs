@@ -1,4 +1,5 @@
-//! Finds annotations that mean nothing for this pod. Each finding is the rest of a sentence about it.
+//! Finds annotations that have no effect on a pod. Each message is text that follows the pod's
+//! name.
 
 use berth_conventions::annotations::{TERWAY_NETWORKS, TERWAY_REQUEST};
 use berth_domain::Ledger;
@@ -7,10 +8,13 @@ use berthd_facts::PodFact;
 use berthd_facts::annotations::{INTERFACES_ANNOTATION, peers, suffix};
 use std::sync::Arc;
 
-/// A runtime asks for all interfaces of a sandbox within its two minutes.
+/// How long an interface that was allocated in advance may wait for its own ADD. A container
+/// runtime sets up all interfaces of a sandbox within its timeout of two minutes.
 const ASKED_WITHIN_MS: u64 = 120_000;
 
-/// A runtime asks for eth0 first, so nobody will ask for an eth0 that was bound ahead.
+/// Reports an interface that was allocated in advance because an annotation lists it, but for which
+/// no ADD has arrived. A runtime sets up `eth0` first, so an `eth0` that was allocated in advance
+/// is reported immediately.
 pub(super) fn never_asked_for(ledger: &Ledger, row: &Allocation) -> Option<String> {
     let is_late = ledger.ledger_time_ms() > row.bound_at_ms + ASKED_WITHIN_MS;
     let is_unused = row.parameters == BOUND_AHEAD && (is_late || row.key.is_of_cluster_network());

@@ -1,4 +1,5 @@
-//! Describes a running pod to [`AddressRequest`], and tells it from one that is still starting.
+//! Builds the [`AddressRequest`] for each interface of a running pod, and distinguishes such a pod
+//! from one that is still starting.
 
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName, ClaimTemplateName};
@@ -11,22 +12,24 @@ use berthd_leader::wall_clock::now_wall_ms;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// One interface that has its addresses.
+/// One interface of a pod that already has its addresses.
 #[derive(Clone, Copy)]
 pub(super) struct Running<'a> {
     pub row: &'a Allocation,
-    /// All interfaces of the pod, as [`rows`] orders them.
+    /// The allocations of all the pod's interfaces, in the order that [`rows`] returns.
     pub rows: &'a [Arc<Allocation>],
 }
 
-/// The slots that no pod has, and that no starting pod is about to take.
+/// Counts, for each claim template, the slots that no pod has and that no starting pod is about to
+/// take.
 pub(super) struct FreeSlots<'a> {
     ledger: &'a Ledger,
     facts: &'a Facts,
     counts: BTreeMap<ClaimTemplateName, usize>,
 }
 
-/// The interfaces of this very pod: `eth0`, then the others in the order of their ADDs.
+/// Returns the allocations of this pod, excluding those of other pods with the same name. `eth0`
+/// comes first, followed by the others in the order of their ADDs.
 pub(super) fn rows(ledger: &Ledger, pod: &NamedPod) -> Vec<Arc<Allocation>> {
     let mut rows = ledger.pod_allocations(&pod.cluster, &pod.namespace, &pod.name);
     let uid = pod.fact.uid.as_str();
@@ -35,20 +38,24 @@ pub(super) fn rows(ledger: &Ledger, pod: &NamedPod) -> Vec<Arc<Allocation>> {
     rows
 }
 
-/// None while more interfaces may come, or if the operator fell silent before the pod's last ADD.
+/// Returns the pod if it has finished starting and can be compared with its request. Returns `None`
+/// if it may still get more interfaces, or if the operator stopped reporting before the pod's last
+/// ADD.
 pub(super) fn started(facts: &Facts, named: &NamedPod, rows: &[Arc<Allocation>]) -> Option<Pod> {
     let bound_wall_ms = rows.iter().map(|row| row.bound_wall_ms).max()?;
     let pod = Pod::reported(named.clone(), facts);
     let Lookup::Known(fact, version) = facts.pod(&named.cluster, &named.namespace, &named.name)
     else {
-        // Only the pod's runtime has named it.
+        // The operator has not reported this pod. It is only known from its ADD, so its labels are
+        // unknown.
         return Some(Pod {
             has_labels: false,
             ..pod
         });
     };
     let secondary = rows.iter().filter(|row| !row.key.is_of_cluster_network());
-    // Only the operator reports a pod's status.
+    // Only check whether the pod is still starting if the data comes from the operator, because
+    // other sources do not include the pod's status.
     let is_starting = version.epoch >= FENCED
         && !fact.has_address
         && secondary.count() < secondary_networks(&fact.annotations);
@@ -68,7 +75,9 @@ impl Running<'_> {
         AddressRequest::of(pod, &interface, ledger)
     }
 
-    /// With a peer's annotations, which are either honoured or reported. But they must not hide that Berth's own ask for a claim.
+    /// Returns the interface's request including the annotations of other IPAM plugins, so that
+    /// these are either satisfied or reported. They are left out if they could hide that Berth's
+    /// own annotations request a missing claim.
     pub fn full_request(&self, ledger: &Ledger, pod: &Pod) -> AddressRequest {
         let own = self.request(ledger, pod, false);
         let lacks_claim = self.row.claim.is_none() && own.claim.get().is_some();
@@ -84,7 +93,8 @@ impl Running<'_> {
             .is_some_and(|first| first.key == self.row.key)
     }
 
-    /// The pod's claim that the interface has, else the one that its next ADD would take.
+    /// Returns the pod's own claim for this interface: the one it currently uses, or else the one
+    /// that its next ADD would use.
     fn own_claim<'a>(&self, ledger: &'a Ledger, pod: &Pod) -> Option<&'a Arc<Claim>> {
         let row = self.row;
         let held = row.claim.and_then(|id| ledger.claim(id));
@@ -108,7 +118,9 @@ impl Running<'_> {
 }
 
 impl Placement for Running<'_> {
-    /// The interface that has the address comes first, then one in its vSwitch, then the pod's first.
+    /// Decides whether a request that names no interface applies to this one. It applies to the
+    /// interface that already has the address, or else to one in the requested vSwitch, or else to
+    /// the pod's first interface.
     fn fit(
         &self,
         vswitch: Option<&VSwitch>,
@@ -156,7 +168,7 @@ impl<'a> FreeSlots<'a> {
         }
     }
 
-    /// Whether this pod's replacement would get a slot.
+    /// Returns true if a replacement for this pod would get a slot of the template.
     pub fn has_one_for(&self, template: &ClaimTemplate, pod: &NamedPod) -> bool {
         match own_slot(
             template,
