@@ -376,8 +376,8 @@ fn take_back(context: &Context, eni: &Eni, job: &Job) -> Result<Vec<Change>, Ref
             // The address belonged to another job, which the ENI's deletion cancels.
             Some(AddressState::Reserved { .. } | AddressState::Releasing { .. })
                 if job.work == Work::DeleteEni => {}
-            // The address is in its cooling period on a removed node's ENI. The deletion need not
-            // wait for that period to end.
+            // The address was released recently, and is on a removed node's ENI. The deletion need
+            // not wait, because the cooling period starts again afterwards.
             Some(AddressState::Cooling {
                 node: Some(NO_NODE),
                 ..
