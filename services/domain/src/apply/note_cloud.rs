@@ -1,4 +1,5 @@
-//! Records facts about the cloud that every later leader needs.
+//! Records information about the cloud that later leaders need, such as a node's usable ENI
+//! capacity or an ENI's security groups.
 
 use super::{Context, Decided, Decision, recovering, security_groups};
 use crate::command::NoteCloud;
@@ -7,7 +8,7 @@ use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Cluster, Eni, NO_NODE, Node, Room};
 use std::sync::Arc;
 
-/// Pods named in a refusal.
+/// The maximum number of pods that an error message lists.
 const NAMED: usize = 20;
 
 type Changed = Result<Option<Change>, Refusal>;

@@ -1,4 +1,5 @@
-//! Addresses that somebody else in the network has: found in the cloud, avoided here.
+//! Records which addresses something outside Berth uses in the cloud, so that they are not assigned
+//! to pods.
 
 use super::{Context, Decided, Decision, given};
 use crate::command::NoteForeign;

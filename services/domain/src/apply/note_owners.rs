@@ -1,4 +1,4 @@
-//! Adds its pod's owners to an allocation.
+//! Records a pod's owners in its existing allocation.
 
 use super::{Context, Decision};
 use crate::command::NoteOwners;

@@ -1,4 +1,6 @@
-//! Tags, reservations and namespaces. A reservation is an exclusion with an owner, so whatever chooses addresses need not know of it.
+//! Changes a vSwitch's optional settings, such as tags, reservations and allowed namespaces. A
+//! reservation is also stored as an excluded range, so the code that chooses addresses needs no
+//! special case for it.
 
 use super::set_vswitch::{named, replace};
 use super::{Context, Decided, invalid};
@@ -8,15 +10,20 @@ use crate::outcome::Refusal;
 use crate::row::{NetworkRanges, Notes, Reservation, VSwitch};
 use crate::version::OVERLAY;
 
-/// Every change of the row stores all of it twice in the history.
+/// The maximum number of reservations in a vSwitch. It limits the row's size, because every change
+/// stores the whole row twice in the history.
 const RESERVATIONS_MAX: usize = 4_096;
-/// Below cluster version 6. Older members refuse more, and all must decide alike.
+/// The maximum number of reservations before cluster version 6. Older servers refuse more, and all
+/// replicas must reach the same decision.
 const RESERVATIONS_BEFORE_6_MAX: usize = 128;
-/// Owners and comments together, so that a vSwitch fits an answer.
+/// The maximum total size of the owners and comments of a vSwitch's reservations, so that the
+/// vSwitch fits into one response.
 const RESERVATION_TEXT_BYTES_MAX: usize = 512 * 1024;
+/// The maximum number of tags on a vSwitch.
 const TAGS_MAX: usize = 32;
+/// The maximum number of namespaces that a vSwitch can be restricted to.
 const NAMESPACES_MAX: usize = 256;
-/// Of all networks together.
+/// The maximum number of address ranges that a vSwitch stores for all its CNI networks together.
 const NETWORK_RANGES_MAX: usize = 512;
 
 pub(super) fn decide(context: &Context, command: &NoteVSwitch) -> Decided {
@@ -92,7 +99,8 @@ fn change(notes: &mut Notes, note: &Note) -> Result<(), Refusal> {
         }
         Note::Tags { set, remove } => {
             tags.retain(|old| !remove.contains(&old.key));
-            // The sort is stable, so of two tags with one key the new one stays.
+            // The new tags go first and the sort is stable, so a new tag replaces an old one with
+            // the same key.
             tags.splice(..0, set.iter().cloned());
             tags.sort_by(|one, other| one.key.cmp(&other.key));
             tags.dedup_by(|one, other| one.key == other.key);
@@ -101,7 +109,8 @@ fn change(notes: &mut Notes, note: &Note) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Nobody reports that a definition was deleted, so the oldest ones make room.
+/// Stores a network's address ranges, replacing its earlier ones. If the limit is exceeded, the
+/// oldest entries are dropped, because the deletion of a network definition is never reported.
 fn set_ranges(all: &mut Vec<NetworkRanges>, new: &NetworkRanges) {
     if all.contains(new) {
         return;
@@ -116,7 +125,8 @@ fn set_ranges(all: &mut Vec<NetworkRanges>, new: &NetworkRanges) {
 }
 
 fn reserve(all: &mut Vec<Reservation>, new: &Reservation) -> Result<(), Refusal> {
-    // They are sorted and disjoint, so this is the first one that can overlap.
+    // Reservations are sorted and disjoint, so this finds the first one that can overlap the new
+    // range.
     let place = all.partition_point(|old| old.range.last < new.range.first);
     match all.get_mut(place) {
         Some(old) if old.range == new.range => old.clone_from(new),
@@ -144,7 +154,7 @@ fn unreserve(all: &mut Vec<Reservation>, range: &AddressRange) -> Result<(), Ref
     }
 }
 
-/// Adds the row's reservations to what it excludes otherwise.
+/// Validates the vSwitch's reservations, and adds their ranges to its excluded ranges.
 pub(super) fn with_reservations(mut row: VSwitch) -> Result<VSwitch, Refusal> {
     for one in row.reservations() {
         let AddressRange { first, last } = one.range;

@@ -1,4 +1,5 @@
-//! A node's agent begins to speak for it, or goes on. A new boot ends everything of the older ones.
+//! Opens or updates the session of a node's agent. A session with a new boot ID releases all
+//! allocations from the node's earlier boots.
 
 use super::ending::{self, Ending};
 use super::{Context, Decided, Decision, invalid, recovering, session};
@@ -8,8 +9,9 @@ use crate::outcome::Outcome;
 use crate::row::{Allocation, Change, ENDED_BOOTS_MAX, Session};
 use std::sync::Arc;
 
-/// Not while a recovery is open: what the restored ledger has bound on the node may be another's by now, and the agent would let
-/// it send again. Its report comes first.
+/// Opens a session, or updates the open one. This is refused during a recovery, because the agent
+/// would unblock addresses that the restored ledger lists for the node, but that other pods may
+/// have by now. The agent must report its running pods first.
 pub(super) fn decide(context: &Context, command: &OpenSession) -> Decided {
     recovering::none_open(context)?;
     let node = &context.node(command.node)?.row;
@@ -38,7 +40,9 @@ pub(super) fn decide(context: &Context, command: &OpenSession) -> Decided {
     }
 }
 
-/// The agent was restarted, or says what it has fenced. Saying that again is worth a revision only if something depends on it.
+/// Updates the open session, after the agent has restarted or has confirmed its fences. A repeated
+/// confirmation is stored only if something relevant to fencing has changed, so that it does not
+/// use up a revision.
 fn go_on(context: &Context, command: &OpenSession, before: &Arc<Session>) -> Decision {
     let is_news = before.fenced == Revision(0) || context.ledger.is_told_otherwise(before);
     let is_own = command.fenced.0 >= before.epoch.0;
@@ -47,7 +51,8 @@ fn go_on(context: &Context, command: &OpenSession, before: &Arc<Session>) -> Dec
         true => before.fenced,
         false => Revision(0),
     };
-    // Only a later agent can name a later list, and by then it has given every fence a short lease.
+    // End the extended lease once the agent confirms a revision at or after its start. Only the
+    // restarted agent can do that, and by then it has put every fence back on a short lease.
     let running = before.long_lease.filter(|since| command.fenced < *since);
     let after = Session {
         fences_since: fences_since(context, command, Some(before)),
@@ -70,7 +75,9 @@ fn go_on(context: &Context, command: &OpenSession, before: &Arc<Session>) -> Dec
     }
 }
 
-/// What a kernel silences it silences until the next boot, whatever becomes of the agent: its next session goes on with that.
+/// Returns the revision since which the agent has been able to block static addresses, or `None` if
+/// it cannot. The value carries over within a boot, because the kernel keeps enforcing the blocks
+/// even if the agent stops.
 fn fences_since(
     context: &Context,
     command: &OpenSession,
@@ -111,7 +118,8 @@ fn begin(context: &Context, command: &OpenSession) -> Decision {
     let strays = strays.filter(|row| row.node == command.node && is_older(&row.boot, command));
     let strays: Vec<_> = strays.cloned().collect();
     recovering::end_strays(context, &mut changes, &strays, 0);
-    // An agent that is too old to report late takes the ledger's list as it is.
+    // Opening a session also counts as the node's report after a recovery. An agent that is too old
+    // to send a late report accepts the ledger's list of pods as it is.
     recovering::settle(context, &mut changes, command.node);
     Decision {
         changes,
@@ -119,7 +127,8 @@ fn begin(context: &Context, command: &OpenSession) -> Decision {
     }
 }
 
-/// Of a sandbox whose shim named no boot nobody knows in which it lives.
+/// Returns true if `boot` is an earlier boot than the one in the command. An empty boot ID does not
+/// count, because such a sandbox may belong to the current boot.
 fn is_older(boot: &BootId, command: &OpenSession) -> bool {
     !boot.as_str().is_empty() && *boot != command.boot
 }
@@ -132,7 +141,8 @@ fn gone<'a>(
     here.filter(|row| is_older(&row.boot, command))
 }
 
-/// The boots that are over, each once, the oldest first; the oldest are forgotten.
+/// Returns the node's previous boot IDs, oldest first and without duplicates. Only the last
+/// `ENDED_BOOTS_MAX` are kept.
 fn ended(before: Option<&Session>, gone: &[Arc<Allocation>], now: &BootId) -> Vec<BootId> {
     let known = before.iter().flat_map(|row| &row.ended_boots);
     let seen = gone.iter().map(|row| &row.boot);

@@ -1,4 +1,4 @@
-//! Checks a vSwitch's settings for masquerading and announcing.
+//! Validates a vSwitch's settings for masquerading and for announcing its addresses.
 
 use super::{Context, invalid};
 use crate::address::{Family, NetworkKind};
@@ -6,13 +6,14 @@ use crate::outcome::Refusal;
 use crate::row::{Announce, Outside, VSwitch};
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Each is a rule on every node.
+/// The maximum number of destinations that are exempt from masquerading. Each one becomes a filter
+/// rule on every node.
 const EXEMPT_MAX: usize = 64;
 const EXEMPT: &str = "outside.masquerade_exempt";
 const ANNOUNCE: &str = "outside.announce";
 const ROUTERS: &str = "outside.routers";
 
-/// The settings as a row has them.
+/// Validates the settings, and returns them in the sorted form that the ledger stores.
 pub(super) fn checked(outside: &Outside, kind: NetworkKind) -> Result<Outside, Refusal> {
     if kind == NetworkKind::Vpc && outside.is_set() {
         return Err(in_a_vpc(outside));
@@ -57,7 +58,9 @@ fn in_a_vpc(outside: &Outside) -> Refusal {
     )
 }
 
-/// Nodes use the zone "default" only while their label's zone has no vSwitch. So a zone's first vSwitch becomes their pod network.
+/// Refuses to create an announced vSwitch as the first vSwitch of an unused zone. Nodes use the
+/// zone "default" only while the zone in their label has no vSwitch, so the new vSwitch would
+/// become their main pod network.
 pub(super) fn check_zone(context: &Context, new: &VSwitch) -> Result<(), Refusal> {
     let ledger = context.ledger;
     let takes_over = new.outside.is_announced()
@@ -77,14 +80,16 @@ pub(super) fn check_zone(context: &Context, new: &VSwitch) -> Result<(), Refusal
     Err(invalid("zone", reason))
 }
 
-/// Whether nodes would announce this address if a pod got it.
+/// Returns true if nodes would announce this address once a pod got it.
 pub(super) fn may_announce(row: &VSwitch, address: IpAddr) -> bool {
     row.outside.is_announced() && row.contains(address) && !row.excludes(address)
 }
 
-/// Refuses a change that opens a node's or a router's address to announcements.
+/// Validates the vSwitch's routers, and refuses a change that would allow the address of a node or
+/// a BGP peer to be announced for a pod.
 ///
-/// A node that joins later blocks no other change. The audit withholds its address.
+/// Only addresses that this change exposes are checked, so a node that joined later does not block
+/// other changes. The audit withholds such a node's address instead.
 pub(super) fn check_hosts(
     context: &Context,
     before: Option<&VSwitch>,

@@ -1,4 +1,6 @@
-//! A node's warm addresses become free; or cooling or withheld ones do, for the pod or claim that had or has them.
+//! Takes back a node's pre-allocated addresses, so that they become free. It can also end an
+//! address's cooling period early, or free a withheld address, for the pod or claim that used or
+//! still uses it.
 
 use super::bind::addresses::is_ours;
 use super::{Context, Decided, Decision, SETTLE_MS, expire, given, recovering, withhold};
@@ -10,7 +12,9 @@ use crate::row::{AddressState, Change, NO_NODE};
 use crate::version::OWNERS;
 use std::net::IpAddr;
 
-/// The ledger time from which the last sandbox of a cooling address has no link any more; none = its cooling cannot end early.
+/// Returns the earliest ledger time at which a released address's cooling period may be cut short,
+/// because the old sandbox's interface is certainly gone. Returns `None` if the address is not
+/// cooling, or its period cannot be shortened.
 pub fn settled_at_ms(ledger: &Ledger, address: IpAddr) -> Option<u64> {
     let Some(AddressState::Cooling {
         until_ms,
@@ -46,14 +50,15 @@ pub(super) fn decide(context: &Context, command: &Reclaim) -> Decided {
                 if planted::has(Planted::LendingIgnored)
                     && *node == command.node
                     && eni.is_none() => {}
-            // Its node has not said whether it is warm still.
-            // What is on an ENI of ours leaves it by a job first.
+            // Free a pre-allocated address, except during a recovery, when a pod may be using it.
+            // An address on a managed ENI does not match here, because a cloud job must remove it.
             Some(AddressState::Idle { node, eni })
                 if *node == command.node && !is_ours(context, *node, eni.as_ref()) =>
             {
                 recovering::none_open(context)?;
             }
-            // No job can take an address off an ENI that has no row.
+            // The address is on an ENI that has no row, so no cloud job could remove it. Free it
+            // directly.
             Some(AddressState::Idle {
                 node,
                 eni: Some(eni),

@@ -1,4 +1,5 @@
-//! The cluster begins anew out of what is known, which may be old: whatever is not bound or held may be in use.
+//! Starts a recovery, which restarts the cluster from a ledger that may be out of date. Until the
+//! nodes have reported their pods, any address that looks unused may be in use.
 
 use super::begin_job::kept;
 use super::{Context, Decided, Decision, invalid};
@@ -14,13 +15,15 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Ids are revisions, and clients remember both. The old cluster may have gone on after what is known here: by no more
-/// than this, which at ten thousand changes a second, day and night, takes three years.
+/// The minimum number of revisions that a recovery skips. IDs are derived from revisions and
+/// clients remember both, so those that the lost cluster issued after the backup must not be
+/// reused. At 10,000 changes per second, using up this many takes three years.
 pub const JUMP_MIN: u64 = 1 << 40;
-/// No cluster makes so many.
+/// An upper bound on the revisions that any cluster can produce in a millisecond.
 const REVISIONS_PER_MS: u64 = 1_000;
 
-/// How many revisions a recovery skips. It goes by the wall clock, so that two recoveries of the same data never use one number twice.
+/// Returns how many revisions a recovery skips. The target revision is based on the wall clock, so
+/// that two recoveries from the same data never use the same numbers.
 pub fn revision_jump(from: Revision, wall_ms: u64) -> u64 {
     let by_clock = wall_ms.saturating_mul(REVISIONS_PER_MS);
     by_clock.saturating_sub(from.0).max(JUMP_MIN)
@@ -33,7 +36,7 @@ pub(super) fn decide(
 ) -> Decided {
     let ledger = context.ledger;
     check(context, command)?;
-    // Several nodes notice one rollback.
+    // Several nodes may report the same rollback, so ignore it if a recovery is already open.
     if command.kind == RecoveryKind::RolledBack && ledger.is_recovering() {
         return Ok(Decision::nothing(Outcome::Done));
     }
@@ -85,7 +88,9 @@ pub(super) fn decide(
     })
 }
 
-/// It only grows, so a slow clock cannot make a restored cluster look older than its source.
+/// Returns the restore time to record, which orders clusters that descend from the same
+/// installation. It never decreases, so a slow clock cannot make a restored cluster look older than
+/// its source.
 fn restored_wall_ms(context: &Context, kind: RecoveryKind) -> u64 {
     let before = context.ledger.position();
     if kind == RecoveryKind::RolledBack {
@@ -111,7 +116,7 @@ fn check(context: &Context, command: &Recover) -> Result<(), Refusal> {
         return Err(invalid("cluster", reason));
     }
     let reached = context.ledger.revision().0.checked_add(jump);
-    // Half of all numbers stay for what comes after.
+    // Leave at least half of the number range for future revisions.
     if jump < JUMP_MIN || reached.is_none_or(|reached| reached > u64::MAX / 2) {
         return Err(invalid(
             "revision_jump",
@@ -123,15 +128,18 @@ fn check(context: &Context, command: &Recover) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Only where there can be ENIs: an older program could not read the row.
+/// Returns the cluster IDs from before earlier recoveries, which old ENIs may still be tagged with.
+/// The list is empty below cluster version 3, which has no ENIs, and whose servers could not read
+/// the field.
 fn earlier(context: &Context) -> Vec<ClusterId> {
     let before = context.ledger.recovery();
     let before = before.filter(|_| context.ledger.version() >= CLOUD);
     before.map_or_else(Vec::new, |row| row.formers().cloned().collect())
 }
 
-/// What a job of the old cluster was about may have been done, undone and done again since: nothing is concluded from it, and
-/// the cloud is looked at anew. ENIs that no job needs stay.
+/// Deletes all cloud jobs, and the rows of ENIs that were being created or deleted. Their changes
+/// may have been completed or undone since the backup, so the real state must be read from the
+/// cloud again. Attached and detached ENIs keep their rows.
 fn forget_jobs(context: &Context, changes: &mut Vec<Change>) {
     let free = AddressState::Free {
         since: context.revision,
@@ -174,7 +182,8 @@ fn forget_jobs(context: &Context, changes: &mut Vec<Change>) {
     }
 }
 
-/// Where the claim's addresses are that a job moves with their ENI. Whoever wants it next takes it from wherever it is.
+/// If the job is moving an ENI with static addresses, returns that ENI marked as detached. The next
+/// pod that needs the addresses takes the ENI from wherever it really is.
 fn kept_on(context: &Context, job: &Job) -> Option<OnEni> {
     let moves = job.work == Work::MoveEni;
     let is_claims = |at: &IpAddr| context.ledger.claim_with(*at).is_some();
@@ -182,7 +191,8 @@ fn kept_on(context: &Context, job: &Job) -> Option<OnEni> {
     (moves && job.addresses.iter().any(is_claims)).then_some(OnEni { node: NO_NODE, eni })
 }
 
-/// An ENI that a claim without a pod has for itself may have gone to another node since the backup: nobody finds it on this one.
+/// If the ENI carries only the addresses of one unused claim, records them as being on a detached
+/// ENI and returns true. Such an ENI may have moved to another node since the backup.
 fn held_alone(context: &Context, changes: &mut Vec<Change>, eni: &Eni) -> bool {
     let ledger = context.ledger;
     let (Some(claim), Some(id)) = (ledger.claim_with(eni.primary), &eni.id) else {
@@ -204,7 +214,8 @@ fn held_alone(context: &Context, changes: &mut Vec<Change>, eni: &Eni) -> bool {
     true
 }
 
-/// Every node reports anew; what the reports of an earlier recovery said is void.
+/// Deletes the sandboxes that nodes reported in an earlier recovery and that were never adopted,
+/// because every node now reports again.
 fn forget_strays(context: &Context, changes: &mut Vec<Change>) {
     let ledger = context.ledger;
     let mut seen = BTreeSet::new();

@@ -1,6 +1,8 @@
-//! Records an ENI of this cluster as the cloud shows it. The ledger may lack the ENI, its place, or some of its addresses.
+//! Updates the ledger to match one of this cluster's ENIs as the cloud shows it. The ledger may
+//! lack the ENI, have it on the wrong node, or lack some of its addresses.
 //!
-//! The nodes' reports have said who uses an address. This command only says where it is, and takes it from nobody.
+//! The nodes' reports have already determined which pod uses each address. This command only
+//! records which ENI an address is on, and never takes it from a pod.
 
 use super::{Context, Decided, Decision, adopt_eni, ending, given, invalid, recovering};
 use crate::address::Family;
@@ -41,7 +43,8 @@ pub(super) fn decide(context: &Context, command: &AdoptEni) -> Decided {
         match place(context, command, &row, address) {
             Ok(change) => changes.extend(change),
             Err(_) if stays => continue,
-            // A new row without this address would let Berth delete the ENI under its user.
+            // Refuse the whole command. If the ENI were recorded without this address, Berth might
+            // delete the ENI while the address is in use.
             Err(refusal) => return Err(refusal),
         }
         on_it.insert(address);
@@ -69,7 +72,8 @@ fn in_use(command: &AdoptEni, by: String) -> Refusal {
     }
 }
 
-/// A known ENI keeps its number and its class.
+/// Builds the ENI's row from what the cloud shows. An ENI that is already in the ledger keeps its
+/// number, kind, vSwitch and security groups.
 fn row(context: &Context, command: &AdoptEni, before: Option<&Arc<Eni>>) -> Result<Eni, Refusal> {
     let vswitch = &context.vswitch(command.vswitch)?.row;
     let Some(before) = before else {
@@ -101,7 +105,8 @@ fn row(context: &Context, command: &AdoptEni, before: Option<&Arc<Eni>>) -> Resu
     Ok(row)
 }
 
-/// None = a pod has the address on this ENI already.
+/// Returns the change that records `address` as being on this ENI, or `None` if the ledger already
+/// has it there.
 fn place(
     context: &Context,
     command: &AdoptEni,
@@ -124,7 +129,8 @@ fn place(
     };
     let after = match &before {
         Some(AddressState::Held { claim, .. }) => held(*claim),
-        // The cloud refuses that assign for as long as this ENI has the address.
+        // A job is trying to add the claim's addresses to an ENI. The cloud will refuse that while
+        // this ENI has them, so record them here instead.
         Some(AddressState::Reserved { job, .. })
             if let Some(claim) = ledger.claim_with(address)
                 && claim
@@ -138,18 +144,19 @@ fn place(
         {
             held(claim.id)
         }
-        // No pod sends from a detached ENI.
+        // No pod can have used an address on a detached ENI, so it needs no cooling period.
         None | Some(AddressState::Free { .. } | AddressState::Foreign) if row.node == NO_NODE => {
             AddressState::Idle {
                 node: NO_NODE,
                 eni: row.id.clone(),
             }
         }
-        // The agent's loan names this ENI already.
+        // The address is lent to the node's agent, and is already recorded on this ENI.
         Some(AddressState::Lent { node, eni, .. }) if *node == row.node && *eni == row.id => {
             return Ok(None);
         }
-        // A pod that the ledger never knew may just have left the address.
+        // Start a cooling period, because a pod that the ledger never recorded may have just
+        // released the address.
         None
         | Some(
             AddressState::Free { .. }
@@ -163,7 +170,9 @@ fn place(
         .then(|| Change::address(row.vswitch, address, before, Some(after))))
 }
 
-/// What the ledger wrongly keeps on the node counts too, until the audit has removed it.
+/// Checks that the ENI fits its node: the node is in a pool, the VLAN ID is unused, and the
+/// addresses are within the limit. Outdated entries in the ledger count too, until the audit has
+/// removed them.
 fn check_room(
     context: &Context,
     command: &AdoptEni,
@@ -205,7 +214,8 @@ fn check_room(
     Ok(())
 }
 
-/// The jobs that were assigning these addresses go on without them, under a new token, or end.
+/// Returns the changes that remove the newly placed addresses from the jobs that were assigning
+/// them. Such a job continues with a new idempotency token, or ends if it has no addresses left.
 fn relieved_jobs(context: &Context, changes: &[Change]) -> Vec<Change> {
     let is_placed = |at: &IpAddr| {
         changes.iter().any(|change| matches!(change, Change::Address { address, before: Some(AddressState::Reserved { .. }), .. } if address == at))
@@ -228,7 +238,8 @@ fn relieved_jobs(context: &Context, changes: &[Change]) -> Vec<Change> {
         .collect()
 }
 
-/// Claims that counted as lost, because their address was on this ENI.
+/// Returns the changes that clear the `lost` mark of claims whose address has turned out to be on
+/// this ENI.
 fn found_claims(context: &Context, changes: &[Change]) -> Vec<Change> {
     let is_placed = |claim: &&Arc<Claim>| {
         let is_its = |change: &Change| matches!(change, Change::Address { address, .. } if claim.addresses.contains(address));

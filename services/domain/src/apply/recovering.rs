@@ -1,4 +1,5 @@
-//! What an open recovery forbids, how it closes, and what becomes of strays.
+//! Shared logic for recoveries: what is refused while one is open, how it closes, and how strays
+//! end. A stray is a reported sandbox that did not fit the restored ledger.
 
 use super::Context;
 use super::ending;
@@ -12,7 +13,7 @@ use crate::version::INTEGRITY;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Refuses while a recovery is open: what counts as free may be in use.
+/// Returns an error while a recovery is open, because an address that looks free may be in use.
 pub(super) fn none_open(context: &Context) -> Result<(), Refusal> {
     match context.ledger.recoveries.open() {
         Some(recovery) => {
@@ -22,7 +23,8 @@ pub(super) fn none_open(context: &Context) -> Result<(), Refusal> {
     }
 }
 
-/// Also refuses while this node is silent after a recovery: what looks idle on its ENIs may be in use.
+/// Returns an error while a recovery is open, or if it closed without this node's report. Addresses
+/// that look unused on the node's ENIs may then be in use.
 pub(super) fn has_reported(context: &Context, node: NodeId) -> Result<(), Refusal> {
     none_open(context)?;
     match context.ledger.silent_nodes().find(|row| row.id == node) {
@@ -34,7 +36,8 @@ pub(super) fn has_reported(context: &Context, node: NodeId) -> Result<(), Refusa
     }
 }
 
-/// Refuses a job that the [`CloudGate`] would hold back. It would keep its addresses from a node's late report.
+/// Refuses a cloud job for an ENI that the recovered ledger may not change yet (see [`CloudGate`]).
+/// Such a job would also keep a node's late report from taking the job's addresses.
 pub(super) fn may_change(
     context: &Context,
     node: NodeId,
@@ -50,7 +53,8 @@ pub(super) fn may_change(
     })
 }
 
-/// Refuses to detach an ENI that a reported pod uses, although the ledger has none of that pod's addresses on it.
+/// Refuses to detach an ENI that a node has reported a pod on, even if the ledger has none of that
+/// pod's addresses on the ENI.
 pub(super) fn has_no_unlisted_pod(context: &Context, eni: &Eni) -> Result<(), Refusal> {
     if context.ledger.version() < INTEGRITY || !context.ledger.has_unlisted_pod(eni) {
         return Ok(());
@@ -63,7 +67,8 @@ pub(super) fn has_no_unlisted_pod(context: &Context, eni: &Eni) -> Result<(), Re
     })
 }
 
-/// The change that records a node's own report, for the [`CloudGate`].
+/// Returns the change that records that a pool's node has reported its pods in the current
+/// recovery. The [`CloudGate`] then allows changes to that node's ENIs.
 pub(super) fn reported(context: &Context, id: NodeId) -> Option<Change> {
     let before = context
         .ledger
@@ -80,8 +85,8 @@ pub(super) fn reported(context: &Context, id: NodeId) -> Option<Change> {
     })
 }
 
-/// The node has said its word. With the last one the recovery closes: what nobody named is what it was before, free or
-/// never used, without a change of its own.
+/// Marks the node as having reported, and closes the recovery if it was the last one. Addresses
+/// that no node reported become available again, without any change to their rows.
 pub(super) fn settle(context: &Context, changes: &mut Vec<Change>, node: NodeId) {
     let Some(recovery) = context.ledger.recovery() else {
         return;
@@ -101,7 +106,8 @@ pub(super) fn settle(context: &Context, changes: &mut Vec<Change>, node: NodeId)
     }
 }
 
-/// Closes a recovery in place whose time is over.
+/// Returns the change that closes an in-place recovery whose wait for reports has timed out, if
+/// there is one.
 pub(super) fn time_out(context: &Context) -> Option<Change> {
     let recovery = context.ledger.recoveries.open()?;
     recovery
@@ -119,7 +125,8 @@ fn closed(context: &Context, before: Recovery) -> Change {
     }
 }
 
-/// A node that comes while a recovery is open may have pods of the old cluster.
+/// If a recovery is open, makes it wait for this newly registered node too. The node may have
+/// joined after the backup, and may already run pods.
 pub(super) fn owes(context: &Context, changes: &mut Vec<Change>, node: NodeId) {
     if context.ledger.recoveries.open().is_some() {
         changes.push(Change::OwedReport {
@@ -130,7 +137,9 @@ pub(super) fn owes(context: &Context, changes: &mut Vec<Change>, node: NodeId) {
     }
 }
 
-/// What becomes of an address that nobody is to have any more: somebody may live there all the same.
+/// Returns `state`, unless a node has reported a sandbox that still uses the address. In that case
+/// the address is withheld instead, as `Disputed` if it belongs to a claim and as `Quarantined`
+/// otherwise.
 pub(super) fn unless_contested(
     context: &Context,
     address: IpAddr,
@@ -145,7 +154,8 @@ pub(super) fn unless_contested(
     }
 }
 
-/// The strays end: with the last one of an address it rests, or is its claim's again.
+/// Removes these strays (reported sandboxes that did not fit the restored ledger). An address that
+/// no other stray uses then starts its cooling period, or returns to its claim.
 pub(super) fn end_strays(
     context: &Context,
     changes: &mut Vec<Change>,
@@ -185,7 +195,8 @@ pub(super) fn end_strays(
     }
 }
 
-/// An address that no stray uses any more; the claim that it is kept for.
+/// Stops withholding an address that no reported sandbox uses any more. Returns the claim that gets
+/// the address back, if any.
 fn release(context: &Context, changes: &mut Vec<Change>, address: IpAddr) -> Option<Arc<Claim>> {
     let ledger = context.ledger;
     let vswitch = ledger.vswitch_containing(address)?.id;
@@ -213,8 +224,9 @@ fn release(context: &Context, changes: &mut Vec<Change>, address: IpAddr) -> Opt
     claim
 }
 
-/// Who used a claim's address beside the ledger is gone, and its link may outlive its DEL, as any holder's. If it was the
-/// claim's `own` pod, the claim had a holder until now: its time begins anew.
+/// Returns the change that delays a claim's next pod after a reported sandbox with its address has
+/// ended, because that sandbox's interface may outlive its DEL. If `own` is true, the sandbox was
+/// the claim's own pod, so the claim's TTL restarts too.
 pub(super) fn settled(
     context: &Context,
     claim: &Arc<Claim>,
@@ -250,7 +262,7 @@ pub(super) fn settled(
     })
 }
 
-/// Whether a sandbox is of the pod that the claim is for.
+/// Returns true if the claim's name allows this sandbox to use it.
 pub(super) fn is_own(
     context: &Context,
     claim: &Claim,
@@ -260,7 +272,8 @@ pub(super) fn is_own(
     claim.name.admits(key, pod, context.ledger.version())
 }
 
-/// Who else lives at an address, in words.
+/// Describes a sandbox other than `own` that a node reported after a restore as using one of these
+/// addresses. Returns `None` if there is none.
 pub(super) fn other_user(
     context: &Context,
     addresses: &[IpAddr],

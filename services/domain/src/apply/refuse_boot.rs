@@ -1,4 +1,5 @@
-//! Records the boot of a machine that uses another machine's node name.
+//! Records the boot ID of a machine that tries to use another machine's node name, so that its
+//! requests are refused.
 
 use super::{Context, Decided, Decision};
 use crate::command::RefuseBoot;
@@ -6,7 +7,8 @@ use crate::outcome::Outcome;
 use crate::row::{Change, Session};
 use std::sync::Arc;
 
-/// The oldest are forgotten, because a clone that reboots comes with a new boot.
+/// How many refused boot IDs are stored for a node. The oldest are dropped, because a cloned
+/// machine gets a new boot ID with every reboot.
 const REFUSED_BOOTS_MAX: usize = 8;
 
 pub(super) fn decide(context: &Context, command: &RefuseBoot) -> Decided {

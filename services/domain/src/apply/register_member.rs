@@ -1,4 +1,5 @@
-//! Makes a replica known, or changes where it listens. A wiped or foreign directory cannot pass for it.
+//! Registers a server as a cluster member, or updates its endpoints. A server with a wiped or
+//! different data directory cannot take over an existing member's ID.
 
 use super::{Context, Decided, Decision, invalid};
 use crate::command::{RegisterMember, Vote};

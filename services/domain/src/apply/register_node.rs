@@ -1,4 +1,5 @@
-//! Makes a node known by its identity, or changes its attributes. A name stands for one node at a time.
+//! Registers a node under its machine identity, or updates its attributes. A name can belong to
+//! only one node at a time.
 
 use super::{Context, Decided, Decision, invalid, recovering};
 use crate::command::RegisterNode;
@@ -9,7 +10,8 @@ use crate::version::MACHINES;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A node's warm addresses are stocked by one command.
+/// The maximum number of warm (pre-allocated) addresses that a node may keep, so that one command
+/// can allocate them all.
 const WARM_TARGET_MAX: u32 = super::ADDRESSES_MAX as u32;
 
 pub(super) fn decide(context: &Context, command: &RegisterNode) -> Decided {
@@ -20,7 +22,8 @@ pub(super) fn decide(context: &Context, command: &RegisterNode) -> Decided {
             format!("must be at most {WARM_TARGET_MAX}"),
         ));
     }
-    // Older releases took names that differ in capitals for several nodes.
+    // Require an exact name match, because older releases treated names that differ in letter case
+    // as different nodes.
     let named = ledger.node_named(&command.name);
     let named = named.filter(|other| other.name == command.name);
     let known = ledger.node_identified(&command.identity);
@@ -73,12 +76,13 @@ pub(super) fn decide(context: &Context, command: &RegisterNode) -> Decided {
     })
 }
 
-/// A node that had its name for an identity gets one: it stays the same node. Older versions made an end of it and began another one.
+/// Returns true if the node was registered by name only, and can now get a machine identity while
+/// remaining the same node. Before cluster version 5, it had to be replaced by a new node.
 fn finds_its_machine(context: &Context, node: &Node) -> bool {
     context.ledger.version() >= MACHINES && node.is_known_by_name()
 }
 
-/// The zones in which a pool has vSwitches.
+/// Returns the zones in which the pool has vSwitches.
 pub(super) fn zones(context: &Context, pool: &NodePool) -> BTreeSet<Zone> {
     let rows = pool
         .vswitches
@@ -87,7 +91,8 @@ pub(super) fn zones(context: &Context, pool: &NodePool) -> BTreeSet<Zone> {
     rows.map(|row| row.zone.clone()).collect()
 }
 
-/// What its pods have stays what it is: a node that has ENIs or pods keeps its pool, zone and room.
+/// Checks that the node's settings suit its pool. While the node has ENIs or pods, its pool, zone
+/// and ENI capacity cannot change.
 fn check_pool(context: &Context, before: Option<&Node>, after: &Node) -> Result<(), Refusal> {
     if let Some(before) = before.filter(|before| before.pool.is_some() || after.pool.is_some()) {
         let place = |node: &Node| (node.pool, node.zone.clone());
@@ -134,7 +139,8 @@ fn check_pool(context: &Context, before: Option<&Node>, after: &Node) -> Result<
     }
 }
 
-/// A node keeps its mode for life: what runs on it was set up for the one.
+/// Refuses to change the ENI mode of a node in a pool, because everything on the node was set up
+/// for that mode.
 fn check_mode(context: &Context, before: Option<&Node>, after: &Node) -> Result<(), Refusal> {
     let pool = |node: &Node| context.ledger.node_pool(node.pool?);
     let Some(had) = before.and_then(pool) else {

@@ -1,4 +1,5 @@
-//! Changes nothing, in a revision of its own: what a rehearsed upgrade writes into the log.
+//! A command that uses up a revision without changing any data. Tests write it to the log to
+//! rehearse an upgrade.
 
 use super::{Context, Decided, Decision};
 use crate::outcome::Outcome;

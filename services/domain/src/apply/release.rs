@@ -1,4 +1,5 @@
-//! The DEL: an attachment ends. Of an unknown one: success, and a tombstone.
+//! Applies a DEL, which releases the addresses of a pod interface. A DEL for an unknown interface
+//! succeeds too, and leaves a tombstone that blocks a delayed ADD.
 
 use super::ending::{self, Ending};
 use super::{Context, Decided, Decision, SETTLE_MS, ahead, invalid, recovering, session};
@@ -9,6 +10,8 @@ use crate::planted::{self, Planted};
 use crate::row::{Allocation, Change, Stray};
 use std::sync::Arc;
 
+/// Decides a DEL or another kind of release. If an agent sent it in a session that has ended, it is
+/// first downgraded or refused.
 pub(super) fn decide(context: &Context, command: &Release) -> Decided {
     let proof = session::heard(context, command)?;
     match proof == command.proof {
@@ -106,8 +109,9 @@ fn settle_ms(command: &Release) -> u64 {
     }
 }
 
-/// The strays that this ends: a shim's DEL those of its key on its node that were not invoked later, everybody else the one
-/// whose revision it names.
+/// Returns the strays (reported sandboxes that did not fit the restored ledger) that this release
+/// ends. With a generation, it ends the matching stray. Without one, a DEL ends the interface's
+/// strays on its own node, unless they were invoked after the DEL.
 fn strays_named(context: &Context, command: &Release) -> Result<Vec<Arc<Stray>>, Refusal> {
     let of_key = context.ledger.recoveries.of_key(&command.key);
     let strays: Vec<Arc<Stray>> = of_key.cloned().collect();
@@ -133,7 +137,8 @@ fn strays_named(context: &Context, command: &Release) -> Result<Vec<Arc<Stray>>,
     Ok(strays.into_iter().filter(ends).collect())
 }
 
-/// Whoever lists and then releases must name what it saw: the key may have been bound again meanwhile.
+/// Returns true if this kind of release must include the allocation's generation. Such callers list
+/// allocations before they release one, and the interface may have got a new allocation in between.
 fn must_name(proof: Proof) -> bool {
     matches!(proof, Proof::Collect | Proof::Admin | Proof::Absent { .. })
 }
@@ -156,13 +161,17 @@ fn check_generation(command: &Release, allocation: &Allocation) -> Result<(), Re
     }
 }
 
-/// A runtime speaks for its own node's sandboxes. Another's may have the same container id (podman, cnitool): the ADD
-/// there was refused, and the DEL that follows it must not free what lives here. `NodeId(0)` = it is not known where.
+/// Returns true if a container runtime sent the release from a different node than the
+/// allocation's. `NodeId(0)` means that the sender's node is unknown.
+///
+/// Two nodes can use the same container ID, for example with podman or cnitool. The second ADD is
+/// then refused, and the DEL that follows it must not free the first node's addresses.
 fn is_elsewhere(command: &Release, allocation: &Allocation) -> bool {
     command.proof.is_a_runtimes() && command.node != NodeId(0) && command.node != allocation.node
 }
 
-/// For [`Planted::DeleteByName`]: the same name in front of the last two words of the container's id.
+/// Returns true if two container IDs are equal apart from their last two dash-separated parts. Used
+/// only by tests that inject the bug [`Planted::DeleteByName`].
 fn is_namesake(one: &AttachmentKey, other: &AttachmentKey) -> bool {
     let name = |key: &AttachmentKey| {
         let mut words = key.container.as_str().rsplitn(3, '-');
@@ -171,14 +180,18 @@ fn is_namesake(one: &AttachmentKey, other: &AttachmentKey) -> bool {
     name(one).is_some() && name(one) == name(other)
 }
 
-/// A late DEL of an earlier incarnation frees nothing. An administrator has no shim that was invoked.
+/// Returns true if the DEL was invoked before the allocation's ADD in the same boot, so that it
+/// must not release the allocation. This does not apply to an administrator's release, which has no
+/// invocation time.
 fn is_older(command: &Release, allocation: &Allocation) -> bool {
     command.proof.is_a_runtimes()
         && command.boot == allocation.boot
         && command.invoked_at_ms < allocation.invoked_at_ms
 }
 
-/// The tombstone, unless a later DEL of that boot is remembered. What an administrator ends stays ended for its own ADD.
+/// Returns the change that stores a tombstone for this release, unless a later DEL from the same
+/// boot is already recorded. A release that does not come from the runtime uses the time of the
+/// allocation's ADD, so that a repeat of that ADD is refused.
 fn remembered(
     context: &Context,
     command: &Release,

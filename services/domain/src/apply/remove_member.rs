@@ -1,4 +1,4 @@
-//! Forgets a replica.
+//! Removes a server from the ledger's list of members.
 
 use super::{Context, Decided, Decision};
 use crate::command::RemoveMember;

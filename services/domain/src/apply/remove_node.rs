@@ -1,4 +1,5 @@
-//! Forgets a node. Its warm addresses become free and its certificate is revoked; if it is confirmed dead, its allocations end.
+//! Removes a node, frees its pre-allocated addresses, and revokes its certificate. If the node is
+//! confirmed dead, its pods' addresses are released too.
 
 mod enis;
 mod kept;
@@ -90,11 +91,11 @@ pub(super) fn decide(context: &Context, command: &RemoveNode) -> Decided {
     })
 }
 
-/// What stood on the node stands there no more.
+/// Returns the change for an address that was on the removed node without being assigned to a pod.
 fn left(context: &Context, address: IpAddr, before: AddressState) -> Option<Change> {
     let vswitch = context.ledger.vswitch_containing(address)?.id;
     let after = match &before {
-        // A pod may have had it until now.
+        // The agent may have given this lent address to a pod, so it needs a cooling period.
         AddressState::Lent { node, .. } => ending::cooling(context, vswitch, *node, None),
         AddressState::Idle { .. } => AddressState::Free {
             since: context.revision,

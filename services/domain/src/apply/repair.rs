@@ -1,4 +1,5 @@
-//! Mends one thing that a check found wrong; refused where it is not wrong, or not any more.
+//! Repairs one inconsistency that `berthctl check` found. The repair is refused if the
+//! inconsistency does not exist, or no longer does.
 
 use super::delete_claim::cool;
 use super::ending::{self, Ending};
@@ -59,7 +60,8 @@ fn end_allocation(
 }
 
 fn free_address(context: &Context, address: IpAddr) -> Result<Vec<Change>, Refusal> {
-    // Before, an address was not found in a row that has its other spelling; what came of that is in logs.
+    // Before cluster version 5, an IPv4 address did not match its IPv4-mapped IPv6 form in a row.
+    // Keep that behaviour for old log entries, so that they replay identically.
     let lists = match context.ledger.version() < MACHINES {
         true => |addresses: &[IpAddr], address| addresses.contains(&address),
         false => lists,
@@ -115,7 +117,8 @@ fn rebuild_address(context: &Context, address: IpAddr) -> Result<Vec<Change>, Re
     Ok(Vec::from_iter(rebuilt(context, address)))
 }
 
-/// The change that gives an address to the pod or claim that lists it. Any other is foreign, which only an audit ends.
+/// Returns the change that gives an address to the allocation or claim that lists it. If none does,
+/// the address is marked as used outside Berth until an audit finds it unused.
 fn rebuilt(context: &Context, address: IpAddr) -> Option<Change> {
     let ledger = context.ledger;
     let allocations = ledger

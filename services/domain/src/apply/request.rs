@@ -1,11 +1,13 @@
-//! Requests with an id take effect once: a repeat gets the first answer, another command under the same id is refused.
+//! Makes requests with an ID idempotent. A retry gets the first result, and a different command
+//! with the same ID is refused.
 
 use super::{Context, Decided, Decision, REQUEST_MS, REQUESTS_MAX, invalid};
 use crate::command::Proposal;
 use crate::row::{Change, RequestResult};
 use std::sync::Arc;
 
-/// Decides unless the request was decided before; remembers a success.
+/// Runs `decide` unless this request already has a stored result. Stores the result if the command
+/// succeeds and changes something.
 pub(super) fn once(
     context: &Context,
     proposal: &Proposal,
@@ -56,7 +58,8 @@ fn remember(context: &Context, proposal: &Proposal, command: [u8; 16], decision:
     });
 }
 
-/// A slot's number differs between replicas, so that of equals the smallest name decides.
+/// Returns the stored request result that expires first. Ties are broken by caller and request ID,
+/// because storage slot numbers differ between replicas.
 fn oldest(context: &Context) -> Option<Arc<RequestResult>> {
     let requests = &context.ledger.requests;
     let mut due = requests.due().peekable();
@@ -67,7 +70,7 @@ fn oldest(context: &Context) -> Option<Arc<RequestResult>> {
         .cloned()
 }
 
-/// The change that forgets a request.
+/// Returns the change that deletes a stored request result.
 pub(super) fn forgotten(row: &Arc<RequestResult>) -> Change {
     Change::Request {
         principal: row.principal.clone(),

@@ -1,4 +1,4 @@
-//! The security groups of an ENI, of all that a pool's nodes get, or of what a claim's addresses are used on.
+//! Validates the security groups of an ENI, a node pool or a claim.
 
 use super::invalid;
 use crate::address::NetworkKind;
@@ -6,10 +6,10 @@ use crate::id::SecurityGroup;
 use crate::outcome::Refusal;
 use crate::row::VSwitch;
 
-/// ECS: an ENI has at most ten security groups.
+/// The cloud's limit for the number of security groups of an ENI.
 const SECURITY_GROUPS_MAX: usize = 10;
 
-/// In order; 1 to 10, each once.
+/// Checks that there are 1 to 10 distinct security groups, and returns them sorted.
 pub(super) fn sorted(groups: &[SecurityGroup]) -> Result<Vec<SecurityGroup>, Refusal> {
     let count = groups.len();
     if count == 0 || count > SECURITY_GROUPS_MAX {
@@ -27,7 +27,8 @@ pub(super) fn sorted(groups: &[SecurityGroup]) -> Result<Vec<SecurityGroup>, Ref
     }
 }
 
-/// In order. Empty = the claim leaves it open.
+/// Validates a claim's security groups, and returns them sorted. An empty list is allowed, and
+/// means that the claim does not require particular groups.
 pub(super) fn of_claim(
     vswitch: &VSwitch,
     groups: &[SecurityGroup],

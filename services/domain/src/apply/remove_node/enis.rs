@@ -1,5 +1,8 @@
-//! The ENIs of a node that is removed: each is detached, and the leader deletes those that no claim needs.
-//! Before cluster version 10, and while it is not attached, an ENI goes with everything on it.
+//! Handles the ENIs of a node that is being removed. Attached ENIs are detached, and the leader
+//! later deletes those that no claim needs.
+//!
+//! An ENI that is not attached yet is deleted at once, and so was every ENI before cluster
+//! version 10. The exception is a claim's dedicated ENI (see `kept.rs`).
 
 use super::kept;
 use crate::apply::Context;
@@ -11,24 +14,26 @@ use crate::version::{INTEGRITY, STATIC};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// An ENI of the node with the job that takes it away.
+/// An ENI of the removed node, together with the cloud job that detaches or deletes it.
 pub(super) struct Goes<'a> {
     pub(super) eni: &'a Arc<Eni>,
     pub(super) job: JobId,
-    /// What is on it now, or on its way.
+    /// The addresses that are on the ENI, or are being added or removed.
     pub(super) addresses: Vec<IpAddr>,
 }
 
-/// Takes the node's ENIs away. What its allocations and warm addresses become is in `changes` already; what is on an ENI does not
-/// rest nowhere, as it says there, but leaves with it.
+/// Adds the changes that detach or delete the removed node's ENIs. `changes` already has new states
+/// for the node's addresses, as if they were on no ENI. This function corrects the entries of those
+/// that are on one.
 pub(super) fn leave(context: &Context, changes: &mut Vec<Change>, node: &Node) {
     let enis: Vec<_> = context.ledger.enis_of(node.id).collect();
     for (place, eni) in enis.into_iter().enumerate() {
-        // A node has far fewer ENIs than this.
+        // The index fits into a job ID, because a node has far fewer than 64 ENIs.
         let fresh = JobId::of(context.revision, place as u8);
         let stays = eni.state == EniState::InUse && context.ledger.version() >= INTEGRITY;
         if stays && is_outdated(context, eni) {
-            // The audit finds out where it is. A job would keep its addresses from the nodes' reports.
+            // The row may be out of date, so start no job and let the audit find out where the ENI
+            // is. A job would keep the nodes' reports from taking its addresses.
             take_off_node(context, changes, eni);
             continue;
         }
@@ -71,7 +76,8 @@ pub(super) fn leave(context: &Context, changes: &mut Vec<Change>, node: &Node) {
     }
 }
 
-/// Whether the row is from before a recovery, and its node has not vouched for it, or other nodes may still report its addresses.
+/// Returns true if the ENI's row cannot be trusted yet. That is the case if it predates the last
+/// recovery, and either the recovery is still open or the ENI's node has not reported.
 fn is_outdated(context: &Context, eni: &Eni) -> bool {
     let ledger = context.ledger;
     ledger
@@ -81,7 +87,8 @@ fn is_outdated(context: &Context, eni: &Eni) -> bool {
         && !planted::has(Planted::OldRowsTrusted)
 }
 
-/// One that is not made yet keeps its job: only that one knows whether it is made meanwhile.
+/// Chooses the job that deletes the ENI. An existing deletion job is reused. So is a job that is
+/// still creating the ENI, because only that job can find out whether the creation succeeded.
 fn goes<'a>(context: &Context, eni: &'a Arc<Eni>, fresh: JobId) -> Goes<'a> {
     let creating = context.ledger.jobs_of(eni.node).find(|job| {
         job.eni == eni.number && (job.step == Step::Create || job.work == Work::DeleteEni)
@@ -93,7 +100,9 @@ fn goes<'a>(context: &Context, eni: &'a Arc<Eni>, fresh: JobId) -> Goes<'a> {
     }
 }
 
-/// Those that leave with the ENI; a claim has its own back when that is gone. What a stray uses stays what it is.
+/// Marks the ENI's addresses as being removed by its job, and returns them. Static addresses return
+/// to their claim when the job ends. Addresses that a node reported as in use after a restore are
+/// left unchanged.
 pub(super) fn release(context: &Context, changes: &mut Vec<Change>, goes: &Goes) -> Vec<IpAddr> {
     let after = AddressState::Releasing {
         node: None,
@@ -109,7 +118,7 @@ pub(super) fn release(context: &Context, changes: &mut Vec<Change>, goes: &Goes)
             Some(said @ Some(AddressState::Cooling { .. } | AddressState::Free { .. })) => {
                 *said = Some(after.clone());
             }
-            // Older versions know no claims on ENIs.
+            // Static addresses on ENIs exist only from cluster version 4 on.
             Some(said @ Some(AddressState::Held { .. })) if context.ledger.version() >= STATIC => {
                 *said = Some(after.clone());
             }

@@ -1,4 +1,5 @@
-//! An ENI that a claim has for itself outlives its node: it leaves it, and waits on nothing for the claim's pod.
+//! Keeps a claim's dedicated ENI when its node is removed. The ENI is detached, and waits for the
+//! claim's next pod.
 
 use super::enis::{Goes, release};
 use crate::apply::Context;
@@ -8,7 +9,8 @@ use crate::row::{Change, Eni, EniState, Job, NO_NODE, Node, Step, Work};
 use crate::version::STATIC;
 use std::sync::Arc;
 
-/// Whether it does; what changes is in `changes` then. `fresh` is the id of a job for it.
+/// If the ENI is dedicated to one claim, adds the changes that detach and keep it, and returns
+/// true. `fresh` is the ID to use if a new job is needed.
 pub(super) fn outlives(
     context: &Context,
     changes: &mut Vec<Change>,
@@ -49,7 +51,8 @@ pub(super) fn outlives(
     true
 }
 
-/// What a stray uses is nobody's to keep.
+/// Returns true if the ENI exists and carries exactly the addresses of one claim. Returns false if
+/// a node reported another pod with one of these addresses after a restore.
 fn is_one_claims(context: &Context, eni: &Eni) -> bool {
     let claim = context.ledger.claim_with(eni.primary);
     let is_whole = claim.is_some_and(|claim| {
@@ -82,7 +85,8 @@ fn begun(context: &Context, eni: &Eni, node: &Node, id: JobId) -> Job {
     }
 }
 
-/// It was on its way to this node. If it has left the last one, it may be on this one by now.
+/// Redirects a job that was moving the ENI to the removed node. If the job had reached the attach
+/// step, the ENI may already be on that node, so it is detached again.
 fn turned_round(context: &Context, job: &Job, node: &Node) -> Job {
     let job = Job {
         node: NO_NODE,
