@@ -1,7 +1,8 @@
-//! What a node has room for, by the limits of its instance type: pods, static ones, and whether it may join.
+//! Computes from an instance type's limits how many pods a node can run, and whether it may join a
+//! pool.
 //!
-//! Arithmetic alone: the limits are given, by the [`catalogue`] or by the cloud. Products are counted in 64 bits, so no
-//! limit that the cloud could name overflows.
+//! This module only does arithmetic. The limits come from the [`catalogue`] or from the cloud.
+//! Products use 64 bits, so they cannot overflow.
 
 pub mod catalogue;
 pub mod near;
@@ -9,108 +10,121 @@ mod obstacle;
 
 pub use obstacle::Obstacle;
 
-/// What an instance type provides, as ECS DescribeInstanceTypes names it. None = nobody has said; it is never guessed.
+/// The network limits of an instance type, as returned by the ECS call DescribeInstanceTypes.
+/// `None` means that a limit is unknown. Berth never guesses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct InstanceLimits {
-    /// ENIs with the primary one: EniQuantity.
+    /// The number of ENIs, including the primary one (`EniQuantity`).
     pub enis: u32,
-    /// ENIs with the members of a trunk: EniTotalQuantity. Less than `enis`, also 0, means that there is no trunk.
+    /// The number of ENIs including trunk members (`EniTotalQuantity`). A value that does not
+    /// exceed `enis`, such as 0, means that there are no trunk members.
     pub total_enis: Option<u32>,
-    /// IPv4 addresses on each ENI with its primary one: EniPrivateIpAddressQuantity.
+    /// The number of IPv4 addresses on each ENI, including its primary address
+    /// (`EniPrivateIpAddressQuantity`).
     pub addresses_per_eni: u32,
-    /// IPv6 addresses on each ENI: EniIpv6AddressQuantity.
+    /// The number of IPv6 addresses on each ENI (`EniIpv6AddressQuantity`).
     pub ipv6_per_eni: Option<u32>,
-    /// Whether an ENI can be a trunk: EniTrunkSupported.
+    /// Whether an ENI can be a trunk (`EniTrunkSupported`).
     pub can_trunk: Option<bool>,
-    /// ENIs that can be eRDMA: EriQuantity.
+    /// The number of ENIs that can use eRDMA (`EriQuantity`).
     pub rdma_enis: Option<u32>,
 }
 
-/// How the pods of a node get at ENIs.
+/// How the pods of a node use ENIs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum NodeMode {
-    /// Many pods on one ENI, each with a secondary address.
+    /// Many pods share each ENI, and each pod has one of its addresses.
     #[default]
     Shared,
-    /// The same, and one of these ENIs is also a trunk: its members are ENIs of single pods.
+    /// Like `Shared`, but one of the ENIs is also a trunk, whose member ENIs each serve a single
+    /// pod.
     SharedTrunk,
-    /// Each pod has an ENI of its own.
+    /// Each pod has its own ENI.
     Exclusive,
 }
 
-/// Which families pods have.
+/// The IP families that pods have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Stack {
-    /// IPv4 alone.
+    /// IPv4 only.
     #[default]
     Ipv4,
-    /// IPv4 and IPv6: both or none for each pod.
+    /// Each pod has both an IPv4 and an IPv6 address.
     Dual,
 }
 
-/// A node joins if it gives *more* pods than this. Pods on ENIs are compared, without those on the host's network.
+/// A node may join a pool only if it supports *more* pods than these thresholds. Only pods on ENIs
+/// count, not those on the host network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Thresholds {
-    /// In both shared modes.
+    /// The threshold for shared mode, with or without a trunk.
     pub shared: u64,
-    /// In exclusive mode.
+    /// The threshold for exclusive mode.
     pub exclusive: u64,
 }
 
-/// How a node is to be used.
+/// The settings of a node that affect its capacity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct NodeSetup {
-    /// How its pods get at ENIs.
+    /// How the node's pods use ENIs.
     pub mode: NodeMode,
-    /// Which families they have.
+    /// The IP families that the node's pods have.
     pub stack: Stack,
-    /// Whether some of its ENIs are kept for eRDMA.
+    /// Whether some of the node's ENIs are reserved for eRDMA.
     pub rdma: bool,
-    /// The kubelet's maxPods; none = as the cloud sets it, see [`Capacity::max_pods`].
+    /// The kubelet's `maxPods`. If `None`, the cloud's default applies (see
+    /// [`Capacity::max_pods`]).
     pub max_pods: Option<u32>,
-    /// What it has to give.
+    /// The pod counts that the node must exceed to join a pool.
     pub thresholds: Thresholds,
 }
 
-/// What a node has room for.
+/// How many pods of each kind a node can run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Capacity {
-    /// Pods with an address of an ENI. The type alone decides it; `max_pods` does not change it.
+    /// The number of pods that can get an address on an ENI. It does not depend on `max_pods`.
     pub pods: u64,
-    /// Of these, pods that can keep their address: a claim never has the primary address of a shared ENI, which cannot leave it.
+    /// How many of `pods` can have a static address. The primary address of a shared ENI cannot be
+    /// static, because it cannot leave that ENI.
     pub static_pods: u64,
-    /// Pods with an ENI of their own. In trunk mode they come on top of `pods`.
-    /// None = the type's trunk is not known.
+    /// The number of pods that can have their own ENI. In trunk mode, these are in addition to
+    /// `pods`. `None` if the instance type's trunk support is unknown.
     pub own_eni_pods: Option<u64>,
-    /// Combinations of vSwitch and security groups at once: one for each ENI, and each trunk member. None = the type's trunk is not known.
+    /// How many combinations of vSwitch and security groups the node can use at once: one for each
+    /// ENI and each trunk member. `None` if the instance type's trunk support is unknown.
     pub eni_classes: Option<u64>,
-    /// ENIs kept for eRDMA, which `pods` does without.
+    /// The number of ENIs that are reserved for eRDMA. They do not count towards `pods`.
     pub rdma_enis: u32,
-    /// Pods with an address of an eRDMA ENI.
+    /// The number of pods that can get an address on an eRDMA ENI.
     pub rdma_pods: u64,
-    /// Pods of all kinds that the kubelet starts: as said, else the shared mode's pods and [`HOST_NETWORK_PODS`], which is what
-    /// the cloud sets on nodes of every mode.
+    /// The total number of pods that the kubelet allows. Unless configured, it is the capacity in
+    /// shared mode plus [`HOST_NETWORK_PODS`], which is the cloud's default in every mode.
     pub max_pods: u64,
-    /// What `max_pods` leaves for pods on the host's network, beside `pods` and `rdma_pods`. It changes nothing else. Members of a
-    /// trunk take from it too; the cloud makes no room for them.
+    /// How many host-network pods fit within `max_pods` besides `pods` and `rdma_pods`. No other
+    /// figure depends on it. Pods on trunk members also use up this allowance, because the cloud's
+    /// default does not include them.
     pub host_network_pods: u64,
-    /// Addresses for which `max_pods` leaves no pod.
+    /// The number of addresses that can never be used, because `max_pods` is too low.
     pub stranded_addresses: u64,
-    /// Why the node may not join; none = it may.
+    /// The reasons why the node may not join a pool. Empty if it may.
     pub obstacles: Vec<Obstacle>,
 }
 
-/// Pods on the host's network for which the cloud makes room in maxPods: an ecs.g7.4xlarge has 210 + 3.
+/// The number of host-network pods that the cloud adds to the default `maxPods`. For example, an
+/// ecs.g7.4xlarge gets 210 + 3.
 pub const HOST_NETWORK_PODS: u64 = 3;
-/// With this many ENIs or fewer none is kept for eRDMA: ordinary pods would have no ENI left.
+/// An instance type with at most this many ENIs reserves none for eRDMA, because ordinary pods
+/// would have no ENI left.
 const ENIS_WITHOUT_RDMA: u32 = 2;
-/// From this many ENIs on a type may have two network cards, and an eRDMA ENI on each.
+/// An instance type with at least this many ENIs may have two network cards, each with an eRDMA
+/// ENI.
 const ENIS_WITH_TWO_CARDS: u32 = 8;
 
 // === impl Thresholds ===
 
 impl Default for Thresholds {
-    /// The documented ones: more than 11 pods in shared mode, more than 6 in exclusive mode.
+    /// Returns the thresholds from the cloud's documentation: more than 11 pods in shared mode, and
+    /// more than 6 in exclusive mode.
     fn default() -> Self {
         Self {
             shared: 11,
@@ -122,10 +136,10 @@ impl Default for Thresholds {
 // === impl NodeMode ===
 
 impl NodeMode {
-    /// All of them, in the order in which they are shown.
+    /// All modes, in the order in which they are displayed.
     pub const ALL: [Self; 3] = [Self::Shared, Self::SharedTrunk, Self::Exclusive];
 
-    /// As it is said to people: "shared", "shared+trunk", "exclusive".
+    /// Returns the name for display: "shared", "shared+trunk" or "exclusive".
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Shared => "shared",
@@ -134,7 +148,7 @@ impl NodeMode {
         }
     }
 
-    /// Whether many pods share an ENI.
+    /// Returns true if several pods share each ENI in this mode.
     pub fn shares(self) -> bool {
         self != Self::Exclusive
     }
@@ -143,7 +157,8 @@ impl NodeMode {
 // === impl InstanceLimits ===
 
 impl InstanceLimits {
-    /// What a node of this type has room for, and what keeps it from joining.
+    /// Computes the capacity of a node with these limits, including any reasons why it may not join
+    /// a pool.
     pub fn capacity(&self, setup: &NodeSetup) -> Capacity {
         let rdma_enis = if setup.rdma { self.kept_for_rdma() } else { 0 };
         let enis = self.pod_enis().saturating_sub(rdma_enis);
@@ -178,25 +193,29 @@ impl InstanceLimits {
         }
     }
 
-    /// ENIs for pods: all but the primary one, which is the node's.
+    /// Returns the number of ENIs that are available for pods, which is all except the node's
+    /// primary ENI.
     pub fn pod_enis(&self) -> u32 {
         self.enis.saturating_sub(1)
     }
 
-    /// Members of a trunk: EniTotalQuantity − EniQuantity, if the type can trunk. None = not known.
+    /// Returns how many trunk member ENIs the instance type supports (`EniTotalQuantity` minus
+    /// `EniQuantity`), or `None` if that is unknown.
     pub fn trunk_members(&self) -> Option<u32> {
         match (self.can_trunk, self.total_enis) {
             (Some(false), _) => Some(0),
-            // One sample of the API's page has a total of 0: there is no trunk, whatever the type can.
+            // The total leaves no room for members, even if the type supports trunks. An example in
+            // the API documentation has a total of 0.
             (_, Some(total)) if total <= self.enis => Some(0),
-            // The trunk itself needs an ENI beside the primary one.
+            // The trunk itself needs an ENI besides the node's primary one.
             (Some(true), Some(_)) if self.pod_enis() == 0 => Some(0),
             (Some(true), Some(total)) => Some(total - self.enis),
             _ => None,
         }
     }
 
-    /// ENIs that are kept for eRDMA where it is on: one, or two on a large type, and never more than the type can.
+    /// Returns how many ENIs are reserved if eRDMA is enabled. That is one, or two on a large
+    /// instance type, but never more than the type supports.
     pub fn kept_for_rdma(&self) -> u32 {
         let most = match self.enis {
             0..=ENIS_WITHOUT_RDMA => 0,
@@ -222,13 +241,13 @@ impl InstanceLimits {
 // === impl Capacity ===
 
 impl Capacity {
-    /// Whether a node with this capacity may join.
+    /// Returns true if a node with this capacity may join a pool.
     pub fn may_join(&self) -> bool {
         self.obstacles.is_empty()
     }
 }
 
-/// Of two 32-bit numbers, in 64 bits: it cannot overflow.
+/// Multiplies two 32-bit numbers in 64 bits, so that the result cannot overflow.
 fn product(one: u32, other: u32) -> u64 {
     u64::from(one) * u64::from(other)
 }

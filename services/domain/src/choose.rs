@@ -1,7 +1,7 @@
-//! Choosing on the leader: which address, and which node has one to spare.
+//! Helpers with which the leader chooses addresses for pods and claims.
 //!
-//! A choice is made from a view that may be stale; the ledger decides. A wrong choice comes back as
-//! [`crate::outcome::Refusal::Taken`] and is made again.
+//! A choice is based on a view of the ledger that may be stale, so the ledger validates it. If the
+//! ledger answers [`crate::outcome::Refusal::Taken`], the leader chooses again.
 
 mod free;
 pub mod node;
@@ -15,22 +15,22 @@ use crate::address::Family;
 use crate::row::VSwitch;
 use std::net::IpAddr;
 
-/// One address, or one of each family, IPv4 first.
+/// The addresses for one pod interface: one for each IP family, with IPv4 first.
 pub type AddressSet = Vec<IpAddr>;
 
-/// Which families an [`AddressSet`] has.
+/// The IP families that an [`AddressSet`] contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Families {
-    /// IPv4 is in it.
+    /// True if the set has an IPv4 address.
     pub v4: bool,
-    /// IPv6 is in it.
+    /// True if the set has an IPv6 address.
     pub v6: bool,
 }
 
 // === impl Families ===
 
 impl Families {
-    /// What a vSwitch has: a bind takes all of them or none.
+    /// Returns the vSwitch's IP families. A pod interface needs an address of each.
     pub fn of(vswitch: &VSwitch) -> Self {
         Self {
             v4: vswitch.ipv4.is_some(),
@@ -45,7 +45,7 @@ impl Families {
         }
     }
 
-    /// IPv4 first.
+    /// Iterates over the included families, IPv4 first.
     pub fn iter(self) -> impl Iterator<Item = Family> {
         Family::ALL.into_iter().filter(move |family| match family {
             Family::V4 => self.v4,

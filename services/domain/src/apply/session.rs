@@ -1,4 +1,5 @@
-//! Whose word counts for a node: its agent's in the session that is open, and nobody's of a boot that is over.
+//! Checks that a request comes from a node's current boot and, if its agent sent it, from the
+//! agent's open session.
 
 use super::{Context, invalid};
 use crate::command::{Bind, BindClaim, OpenSession, Proof, Release};
@@ -7,7 +8,8 @@ use crate::outcome::Refusal;
 use crate::row::{Allocation, Fencing, Node, VSwitch};
 use crate::version::MACHINES;
 
-/// What comes of a boot that is over comes too late: bound now it would pass for what lives.
+/// Refuses a request from one of the node's previous boots, or from another machine that uses the
+/// node's name. Otherwise a delayed ADD would be recorded as a running pod.
 pub(super) fn check_boot(context: &Context, node: &Node, boot: &BootId) -> Result<(), Refusal> {
     match context.ledger.last_session(node.id) {
         Some(row) if row.has_ended(boot) => Err(Refusal::SessionOver {
@@ -28,7 +30,8 @@ pub(super) fn check_boot(context: &Context, node: &Node, boot: &BootId) -> Resul
     }
 }
 
-/// Another session was opened since the call for this one was received.
+/// Refuses to open a session for a new boot ID if another session was opened after the request was
+/// received. The request may then be from an earlier boot.
 pub(super) fn check_follows(
     context: &Context,
     node: &Node,
@@ -49,8 +52,11 @@ pub(super) fn check_follows(
     }
 }
 
-/// An agent asks in its node's session. Where sessions fence, static addresses are bound through the agent alone for the rest of the
-/// boot, and in a later boot until the session has ended: it could not fence what it does not know of.
+/// Checks an ADD's boot ID and session. An agent must use its node's open session.
+///
+/// If the agent blocks static addresses when its session expires (fencing mode `lease`), they must
+/// be requested through the agent, because it cannot block an address that it has not seen. This
+/// applies for the rest of the boot, and after a reboot until the old session has expired.
 pub(super) fn check_bind(
     context: &Context,
     node: &Node,
@@ -60,7 +66,8 @@ pub(super) fn check_bind(
     check_boot(context, node, &command.boot)?;
     let last = context.ledger.session(node.id);
     let own = last.filter(|row| row.boot == command.boot);
-    // The end of another boot's session would pass for the silence of what its agent has never heard of.
+    // Also consider an open session from another boot. Its expiry would be taken as proof that this
+    // new pod is blocked, although that agent never saw the pod.
     let knows_others = context.ledger.version() >= MACHINES;
     let speaks = last.filter(|row| knows_others && row.expired.is_none());
     let fences = own.or(speaks).is_some_and(|row| row.fences_since.is_some());
@@ -94,7 +101,7 @@ fn over(context: &Context, node: &Node, named: SessionEpoch) -> Refusal {
     Refusal::SessionOver { node, reason }
 }
 
-/// The session is the one in which the node's agent speaks now.
+/// Returns an error unless `epoch` is the node's currently open session.
 pub(super) fn check_open(
     context: &Context,
     node: &Node,
@@ -106,13 +113,14 @@ pub(super) fn check_open(
     }
 }
 
-/// Whether this session is the one in which a node's agent speaks now.
+/// Returns true if `epoch` is the node's currently open session.
 fn is_open(context: &Context, node: NodeId, epoch: SessionEpoch) -> bool {
     let open = context.ledger.open_session(node);
     open.is_some_and(|row| row.epoch == epoch)
 }
 
-/// What a release proves. The word of an agent whose session is over is void; its DEL is worth what a shim's is.
+/// Returns the proof that a release effectively carries. If the agent's session has ended, its DEL
+/// counts only as a plain DEL, and its report of a missing sandbox is refused.
 pub(super) fn heard(context: &Context, command: &Release) -> Result<Proof, Refusal> {
     match command.proof {
         Proof::LinkGone { session } | Proof::Answered { session, .. }
@@ -128,7 +136,8 @@ pub(super) fn heard(context: &Context, command: &Release) -> Result<Proof, Refus
     }
 }
 
-/// A dynamic address is freed without a DEL by two witnesses only: the agent misses the sandbox, and the facts its pod.
+/// Checks that a dynamic address is released without a DEL only if two sources agree: the agent
+/// finds no sandbox, and Kubernetes no longer has the pod.
 pub(super) fn check_witnesses(command: &Release, allocation: &Allocation) -> Result<(), Refusal> {
     let alone = matches!(command.proof, Proof::Absent { .. }) && !command.pod_gone;
     match alone && allocation.claim.is_none() {
@@ -141,7 +150,8 @@ pub(super) fn check_witnesses(command: &Release, allocation: &Allocation) -> Res
     }
 }
 
-/// Whether a DEL comes of a boot that is over. What lives has another one, so there is nothing left for it to end.
+/// Returns true if a runtime's release comes from one of the node's previous boots, so that it
+/// cannot refer to a running sandbox. `on` is the node to check if the command names none.
 pub(super) fn is_of_ended_boot(context: &Context, command: &Release, on: NodeId) -> bool {
     let node = if command.node == NodeId(0) {
         on
@@ -152,7 +162,8 @@ pub(super) fn is_of_ended_boot(context: &Context, command: &Release, on: NodeId)
     command.proof.is_a_runtimes() && last.is_some_and(|row| row.has_ended(&command.boot))
 }
 
-/// Whether the end of its node's session proves that a static holder is silent.
+/// Returns true if the node's session has expired, and this proves that the node has blocked the
+/// allocation's static address.
 pub(super) fn is_silenced(context: &Context, holder: &Allocation) -> bool {
     let session = context.ledger.session(holder.node);
     let vswitch = context.ledger.vswitch(holder.vswitch);

@@ -1,4 +1,5 @@
-//! Makes a claim template with its slots, or changes how many there are, what overflows and when they end.
+//! Creates a claim template and the claims for its slots, or changes an existing template's
+//! settings.
 
 mod selection;
 
@@ -15,7 +16,8 @@ use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Claim, ClaimState, ClaimTemplate};
 use std::sync::Arc;
 
-/// Each slot of one command has a place in it, which its id tells; and one command names 512 addresses at most.
+/// The maximum number of slots in a claim template. A claim ID has 8 bits for the claim's index
+/// within one command, and a command can list at most 512 addresses.
 pub const SLOTS_MAX: u32 = 256;
 
 pub(super) fn decide(context: &Context, command: &SetClaimTemplate) -> Decided {
@@ -66,7 +68,8 @@ fn check(
     selection::check(context, template, known)
 }
 
-/// Pods have the slots on ENIs with these.
+/// Refuses to change an existing template's security groups, because its slots may be in use on
+/// ENIs with the old groups.
 fn check_groups(
     template: &ClaimTemplate,
     known: Option<&Arc<ClaimTemplate>>,
@@ -83,7 +86,7 @@ fn check_groups(
     }
 }
 
-/// The slots that have a claim, with their numbers.
+/// Returns the template's slots that currently have a claim, each with its number.
 pub(super) fn slots<'a>(
     context: &Context<'a>,
     template: Option<&Arc<ClaimTemplate>>,
@@ -106,7 +109,7 @@ fn with_policy(context: &Context, claim: &Arc<Claim>, template: &ClaimTemplate) 
     Some(ending::changed(claim, after))
 }
 
-/// A slot that is one too many.
+/// Deletes the claim of a slot that is no longer needed. Returns an error if a pod still uses it.
 pub(super) fn end(
     context: &Context,
     changes: &mut Vec<Change>,

@@ -1,4 +1,5 @@
-//! Raises the cluster version. That every member can apply it was seen by the leader, who alone can ask them.
+//! Raises the cluster version. The leader has already checked that every server supports the new
+//! version, which the ledger cannot do itself.
 
 mod mapped;
 
@@ -40,10 +41,11 @@ pub(super) fn decide(context: &Context, command: &SetClusterVersion) -> Decided 
     })
 }
 
-/// Before version 5 a VPC's IPv6 addresses were given out that the cloud keeps for itself. From now on those are not that nobody has.
+/// Excludes the IPv6 addresses that a VPC reserves for itself, which could be assigned before
+/// cluster version 5. Those that are in use are not excluded.
 fn kept_by_the_cloud(context: &Context, changes: &mut Vec<Change>) {
     for entry in context.ledger.vswitches.iter() {
-        // As it is by now.
+        // Use the vSwitch's updated row if this command has already changed it.
         let changed = changes.iter().rev().find_map(|change| match change {
             Change::VSwitch { id, after, .. } if *id == entry.row.id => after.clone(),
             _ => None,

@@ -1,4 +1,5 @@
-//! Changes a node's fences. The leader repeats its proposals, so one that comes too late changes nothing.
+//! Changes a node's fencing state, such as the pods that it must block. The leader may repeat a
+//! proposal, so an outdated one has no effect.
 
 use super::{Context, Decided, Decision};
 use crate::command::{FenceChange, SetFence};

@@ -1,4 +1,4 @@
-//! Records the endpoint that a node's agent has reported.
+//! Records the addresses and overlay port that a node's agent has reported.
 
 use super::{Context, Decided, Decision};
 use crate::command::SetNodeEndpoint;

@@ -1,4 +1,5 @@
-//! Records the security groups of a node's instance, which its ENIs get if the pool names none.
+//! Records the security groups of a node's instance. The node's ENIs get these groups if its pool
+//! has none.
 
 use super::{Context, Decided, Decision, security_groups};
 use crate::command::SetNodeGroups;

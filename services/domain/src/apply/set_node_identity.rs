@@ -1,4 +1,5 @@
-//! Gives a node the new id of its machine, so that an agent with the old one is a stranger to every later leader.
+//! Updates a node's machine ID, so that every later leader rejects an agent that still has the old
+//! ID.
 
 use super::{Context, Decided, Decision, invalid};
 use crate::command::SetNodeIdentity;

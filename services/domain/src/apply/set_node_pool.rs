@@ -1,4 +1,5 @@
-//! Makes a pool of nodes, or changes everything of it but its name and, while it has nodes, its mode.
+//! Creates or updates a node pool. The name cannot change, and the ENI mode cannot change while the
+//! pool has nodes.
 
 use super::{ADDRESSES_MAX, Context, Decided, Decision, invalid, security_groups};
 use crate::address::NetworkKind;
@@ -9,17 +10,22 @@ use crate::row::{Change, IdleSettings, NodePool, Tag, VSwitch};
 use crate::version::AUDIT;
 use std::sync::Arc;
 
-/// More vSwitches than any region has zones, several times over.
+/// The maximum number of vSwitches in a pool. It is several times the number of zones in any
+/// region.
 const VSWITCHES_MAX: usize = 64;
-/// ECS: an ENI has at most 20 tags; three are Berth's own, and one or the other may come.
+/// The maximum number of ENI tags that a pool can set. The cloud allows 20 tags on an ENI. Berth
+/// uses three itself, which leaves one to spare.
 const TAGS_MAX: usize = 16;
-/// ECS keeps the first three for itself, Berth the last.
+/// The prefixes that a user's ENI tag keys must not have. The cloud reserves the first three, and
+/// Berth reserves the last.
 const RESERVED: [&str; 4] = ["acs:", "aliyun", "http", "berth-"];
-/// Longer than that is never.
+/// The upper limit (one week) for the delays before unused addresses are returned. A longer delay
+/// would in effect mean never.
 const RECLAIM_MAX_MS: u64 = 7 * 24 * 3_600_000;
-/// ENIs blocked at once; who has more to drain ends the pool's nodes.
+/// The maximum number of ENIs that a pool can mark as blocked. To drain more, remove the pool's
+/// nodes instead.
 const BLOCKED_MAX: usize = 256;
-/// Nodes named in a refusal.
+/// The maximum number of nodes that an error message lists.
 const NAMED: usize = 3;
 
 pub(super) fn decide(context: &Context, command: &SetNodePool) -> Decided {
@@ -36,7 +42,8 @@ pub(super) fn decide(context: &Context, command: &SetNodePool) -> Decided {
         draining: command.draining.clone(),
         choice: command.choice,
         security_groups: match command.security_groups.as_slice() {
-            // Entries of older versions were refused without groups, and must replay that way.
+            // An empty list is allowed only from cluster version 7 on. Older log entries with an
+            // empty list were refused, and must replay the same way.
             [] if context.ledger.version() >= AUDIT => Vec::new(),
             groups => security_groups::sorted(groups)?,
         },
@@ -64,7 +71,8 @@ pub(super) fn decide(context: &Context, command: &SetNodePool) -> Decided {
     })
 }
 
-/// Of a VPC, of the same families, each once.
+/// Checks that the pool's vSwitches are distinct, are in a VPC, and have the same IP families. The
+/// draining vSwitches must be among them.
 fn check_vswitches(context: &Context, command: &SetNodePool) -> Result<(), Refusal> {
     let count = command.vswitches.len();
     if count == 0 || count > VSWITCHES_MAX {
@@ -208,7 +216,8 @@ fn blocked(enis: &[EniId]) -> Result<Vec<EniId>, Refusal> {
     }
 }
 
-/// What its nodes have been registered for stays: their room is of the mode, and each has a vSwitch in its zone.
+/// Checks that the changed pool still suits its nodes. The mode must stay the same, because the
+/// nodes' capacity depends on it, and each node needs a vSwitch in its zone.
 fn check_nodes(context: &Context, before: &NodePool, after: &NodePool) -> Result<(), Refusal> {
     let nodes: Vec<_> = context.ledger.nodes_of(before.id).collect();
     if before.mode != after.mode && !nodes.is_empty() {

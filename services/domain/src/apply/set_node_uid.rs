@@ -1,4 +1,5 @@
-//! Records which Node object a node's machine has, so that every later leader can tell that it was deleted.
+//! Records the UID of a node's Kubernetes Node object, so that any later leader can detect that the
+//! object was deleted.
 
 use super::{Context, Decided, Decision};
 use crate::command::SetNodeUid;

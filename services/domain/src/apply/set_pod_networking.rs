@@ -1,4 +1,4 @@
-//! Makes a PodNetworking, or changes what a known one says.
+//! Creates a PodNetworking rule, or changes the settings of an existing rule.
 
 pub(super) mod selector;
 
@@ -12,11 +12,14 @@ use crate::row::{
 };
 use std::sync::Arc;
 
-/// Each ADD looks at all of them.
+/// The maximum number of PodNetworking rules. It is limited because every ADD evaluates all of
+/// them.
 const RULES_MAX: usize = 256;
-/// As many as a pool may have.
+/// The maximum number of vSwitches in a PodNetworking rule. It equals the limit for a node pool.
 const VSWITCHES_MAX: usize = 64;
-/// ACK's own least: a pod that is evicted and finds its node's image cold is away for minutes.
+/// The shortest TTL that a PodNetworking rule may give its claims. Alibaba Cloud's Kubernetes
+/// service (ACK) has the same minimum. An evicted pod can be gone for minutes while its new node
+/// pulls the image.
 const TTL_MIN_MS: u64 = 300_000;
 
 pub(super) fn decide(context: &Context, command: &SetPodNetworking) -> Decided {
@@ -52,7 +55,8 @@ pub(super) fn decide(context: &Context, command: &SetPodNetworking) -> Decided {
     })
 }
 
-/// None = the pool's.
+/// Validates and sorts the rule's security groups. An empty list means that the node pool's groups
+/// apply.
 fn groups(said: &[SecurityGroup]) -> Result<Vec<SecurityGroup>, Refusal> {
     match said {
         [] => Ok(Vec::new()),
@@ -60,7 +64,8 @@ fn groups(said: &[SecurityGroup]) -> Result<Vec<SecurityGroup>, Refusal> {
     }
 }
 
-/// Each is there, once, and has a zone if others have one.
+/// Checks that the rule's vSwitches exist and are distinct, and that either all or none of them
+/// have a zone. If the rule has ENI settings, they must all be in a VPC.
 fn check_vswitches(context: &Context, spec: &PodNetworkingSpec) -> Result<(), Refusal> {
     let count = spec.vswitches.len();
     if count > VSWITCHES_MAX {

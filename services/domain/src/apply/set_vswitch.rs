@@ -1,4 +1,5 @@
-//! A known vSwitch gets other CIDRs, exclusions or another rest. What is in use stays what it is.
+//! Changes an existing vSwitch's CIDRs, exclusions, cooling period or other settings. The change is
+//! refused if it would remove an address that is in use.
 
 use super::create_vswitch::{lived_in, with_exclusions};
 use super::note_vswitch::with_reservations;
@@ -14,7 +15,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Addresses named in a refusal.
+/// The maximum number of addresses that an error message lists.
 const NAMED: usize = 3;
 
 pub(super) fn decide(context: &Context, command: &SetVSwitch) -> Decided {
@@ -58,7 +59,8 @@ pub(super) fn named<'a>(
         })
 }
 
-/// The changes that put one row in the other's place, unless that takes an address from somebody.
+/// Returns the changes that replace the vSwitch's row with `after`. Returns an error if that would
+/// remove an address that is in use.
 pub(super) fn replace(context: &Context, before: &Arc<VSwitch>, after: VSwitch) -> Decided {
     if **before == after {
         return Ok(Decision::nothing(Outcome::VSwitch(before.id)));
@@ -68,7 +70,9 @@ pub(super) fn replace(context: &Context, before: &Arc<VSwitch>, after: VSwitch) 
     let goes = |at: IpAddr| !after.contains(at) || after.excludes(at);
     let warm = warm::given_back(context, before, goes);
     check_use(context, before, &warm, goes)?;
-    // A restore can bring back an exclusion in which a pod lives by now. Release 0.1.0 freed that address with it.
+    // Quarantine reported addresses that this change stops excluding. A restore can bring back an
+    // exclusion that a running pod's address is in. Before cluster version 5, removing the
+    // exclusion made that address free.
     let was_excluded = |at| before.excludes(at) && context.ledger.version() >= MACHINES;
     let grown = lived_in(context, &after)
         .into_iter()
@@ -89,8 +93,9 @@ pub(super) fn replace(context: &Context, before: &Arc<VSwitch>, after: VSwitch) 
     })
 }
 
-/// Pods keep their gateway and their prefix's first bits: a CIDR grows around the old one or shrinks into it.
-/// A CIDR that moves loses all its addresses, so [`check_use`] allows that only while none is in use.
+/// Checks the new CIDR of one IP family. Unless `may_move` is set, it must contain the old CIDR or
+/// lie within it, so that pods keep their gateway and network prefix. A CIDR that moves loses all
+/// its addresses, so [`check_use`] allows that only while none is in use.
 fn check_family(
     before: Option<&Subnet>,
     after: Option<&Subnet>,
@@ -146,7 +151,9 @@ fn check_overlap(context: &Context, after: &VSwitch) -> Result<(), Refusal> {
     }
 }
 
-/// What somebody has, or may have, stays one that can be given out; `warm` goes back by the same command.
+/// Returns an error if the change removes an address that is or may be in use. `goes` returns true
+/// for the removed addresses. `warm` has the changes that free pre-allocated addresses in the same
+/// command.
 fn check_use(
     context: &Context,
     before: &VSwitch,
@@ -187,7 +194,8 @@ fn check_use(
     }
 }
 
-/// Nobody is hurt if an address in this state is forgotten.
+/// Returns true if the row of an address in this state can be dropped safely, because no pod, node
+/// or claim has the address.
 pub(crate) fn is_forgettable(phase: Phase) -> bool {
     matches!(
         phase,

@@ -1,4 +1,4 @@
-//! Free addresses become a node's warm ones.
+//! Pre-allocates free addresses to a node, so that they are ready for its next pods.
 
 use super::bind::addresses::is_ours;
 use super::{Context, Decided, Decision, given, invalid};

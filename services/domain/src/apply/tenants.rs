@@ -1,6 +1,7 @@
-//! Quotas of namespaces, and vSwitches that are limited to namespaces.
+//! Enforces namespace quotas, and the restriction of vSwitches to namespaces.
 //!
-//! Both are checked on a decision's changes and not in each command, so that no way to an address can get around them.
+//! Both are checked on the resulting changes rather than in each command, so that no command can
+//! bypass them.
 
 use super::{Context, Decided, Decision, invalid};
 use crate::command::Command;
@@ -9,7 +10,8 @@ use crate::outcome::{Outcome, Refusal};
 use crate::row::{Allocation, Change, Claim, Quota};
 use std::sync::Arc;
 
-/// A limit may be below what the namespace has: nothing is taken away, and nothing more is given.
+/// Sets a namespace's quota, or deletes it if it has no limits. A limit may be below the current
+/// usage. The namespace then keeps its addresses, but gets no more.
 pub(super) fn set_quota(context: &Context, quota: &Quota) -> Decided {
     if quota.namespace.as_str().is_empty() {
         return Err(invalid(
@@ -39,7 +41,8 @@ pub(super) fn set_quota(context: &Context, quota: &Quota) -> Decided {
     })
 }
 
-/// Refuses changes that give a namespace an address that it may not have.
+/// Refuses changes that exceed a namespace's quota, or give it an address from a vSwitch that it
+/// may not use.
 pub(super) fn check(
     context: &Context,
     command: &Command,
@@ -63,7 +66,8 @@ pub(super) fn check(
     Ok(())
 }
 
-/// A pod has these addresses already. If the ledger refused them, it would give them out a second time.
+/// Returns true if the command only records addresses that a pod already uses. Such commands are
+/// exempt from limits, because a refused address could be assigned a second time.
 fn reports_what_exists(command: &Command) -> bool {
     match command {
         Command::BindLent(lent) => lent.given_wall_ms.is_some(),
@@ -74,14 +78,15 @@ fn reports_what_exists(command: &Command) -> bool {
     }
 }
 
-/// An allocation or a claim, as far as limits are concerned.
+/// The fields of an allocation or a claim that matter for quotas and namespace restrictions.
 struct Holding<'a> {
     cluster: &'a ClusterName,
     namespace: &'a Namespace,
     vswitch: VSwitchId,
-    /// Of an allocation's bind; a claim has none.
+    /// The allocation's generation, or `None` for a claim.
     generation: Option<u64>,
-    /// An allocation of a claim is counted with that claim.
+    /// Whether the row counts against the quota. An allocation with static addresses does not,
+    /// because its claim is counted instead.
     is_counted: bool,
 }
 
@@ -116,7 +121,8 @@ impl<'a> Holding<'a> {
     }
 }
 
-/// Before and after.
+/// Returns the allocation or claim before and after the change. Both are `None` for other kinds of
+/// rows.
 fn sides(change: &Change) -> (Option<Holding<'_>>, Option<Holding<'_>>) {
     match change {
         Change::Allocation { before, after, .. } => (
@@ -131,7 +137,8 @@ fn sides(change: &Change) -> (Option<Holding<'_>>, Option<Holding<'_>>) {
     }
 }
 
-/// Only growth is refused, so a namespace above its quota can still replace a sandbox or bind a claim that it has.
+/// Refuses changes that increase a namespace's usage beyond its quota. A namespace that is over its
+/// quota can still replace a sandbox or use an existing claim.
 fn check_quota(context: &Context, new: &Holding, changes: &[Change]) -> Result<(), Refusal> {
     let Some(usage) = context.ledger.quota(new.cluster, new.namespace) else {
         return Ok(());

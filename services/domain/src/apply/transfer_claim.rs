@@ -1,4 +1,5 @@
-//! A claim goes over to another identity, with its addresses. A holder has to be gone, by proof or by an audited word.
+//! Transfers a claim and its addresses to another owner by renaming it. If a pod still uses the
+//! claim, an administrator must confirm that the pod is gone.
 
 use super::ending::{self, Ending};
 use super::{Context, Decided, Decision, create_claim, extend_claim, migration};
@@ -30,7 +31,8 @@ pub(super) fn decide(context: &Context, command: &TransferClaim) -> Decided {
             let after = Arc::make_mut(after);
             (after.name, after.last_use) = (command.to.clone(), None);
             after.first_add_wall_ms = 0;
-            // It waits for its new owner, whose pod may not exist yet.
+            // Reset the claim's TTL and life cycle, so that it waits for its new owner, whose pod
+            // may not exist yet.
             if context.ledger.version() >= LIFE_CYCLE
                 && !keeps_its_owner
                 && let ClaimState::Held { release_at_ms, .. } = &mut after.state
@@ -60,7 +62,8 @@ fn held(claim: &Claim, key: &AttachmentKey) -> Refusal {
     }
 }
 
-/// The addresses stay with the claim. The holder's ADD, if it comes once more, is one of before.
+/// Releases the allocation that uses the claim, and keeps the addresses for the claim. A tombstone
+/// ensures that a repeat of that allocation's ADD is refused.
 fn end_holder(context: &Context, key: &Arc<AttachmentKey>) -> Vec<Change> {
     let mut changes = Vec::new();
     if let Some(holder) = context.ledger.allocation(key) {

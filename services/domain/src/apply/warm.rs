@@ -1,4 +1,5 @@
-//! Warm addresses wait on their node for its next pod. That stands in no administrator's way: they go back when their vSwitch becomes smaller, or ends.
+//! Frees warm (pre-allocated) addresses when their vSwitch shrinks or is deleted, so that they do
+//! not block an administrator's change.
 
 use super::Context;
 use super::bind::addresses::is_ours;
@@ -6,15 +7,17 @@ use crate::row::{AddressState, Change, VSwitch};
 use crate::version::MACHINES;
 use std::net::IpAddr;
 
-/// Frees those of a vSwitch that are to go. One that is on an ENI leaves it by a job first, and one that a node's agent was lent may be a pod's by now.
-/// Below that version each is in the way.
+/// Returns the changes that free the vSwitch's pre-allocated addresses for which `goes` is true. It
+/// skips addresses on a managed ENI, which a cloud job must remove, and those lent to an agent,
+/// which a pod may use by now. Before cluster version 5, it frees none.
 pub(super) fn given_back(
     context: &Context,
     vswitch: &VSwitch,
     goes: impl Fn(IpAddr) -> bool,
 ) -> Vec<Change> {
     let ledger = context.ledger;
-    // While a recovery is open, their nodes have not said whether they are warm still.
+    // Free nothing during a recovery, because a pod may be using an address that looks
+    // pre-allocated.
     if ledger.version() < MACHINES || ledger.is_recovering() {
         return Vec::new();
     }

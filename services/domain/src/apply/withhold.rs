@@ -1,4 +1,5 @@
-//! Addresses with a user that the ledger does not know become foreign. In a cloud, the comparison with the cloud decides that.
+//! Withholds addresses that an unknown host or pod uses, by marking them as foreign. This does not
+//! apply to cloud vSwitches, where the comparison with the cloud detects such addresses.
 
 use super::{Context, Decided, Decision, given};
 use crate::command::Withhold;
@@ -17,7 +18,8 @@ pub(super) fn decide(context: &Context, command: &Withhold) -> Decided {
     Ok(Decision { changes, outcome })
 }
 
-/// Whether an import may give the address to the pod that uses it.
+/// Returns true if the address was withheld because something unknown uses it. An import may then
+/// assign it to the pod that turns out to be that user.
 pub(super) fn is_withheld(context: &Context, vswitch: &VSwitch, address: IpAddr) -> bool {
     context.ledger.version() >= AUDIT
         && vswitch.cloud.is_none()
@@ -31,7 +33,8 @@ fn withhold(context: &Context, command: &Withhold, address: IpAddr) -> Option<Ch
     }
     let before = context.ledger.address_state(address);
     let is_available = match &before {
-        // Until its agent returns it, a pod may get it there without the servers.
+        // Withhold a lent address only when its agent returns it. Until then, the agent may give it
+        // to a pod without contacting the servers.
         Some(AddressState::Lent { node, since, .. }) => {
             *node == command.returned_by && *since <= command.returned_at
         }

@@ -1,38 +1,40 @@
-//! Instance types whose limits are known without asking the cloud.
+//! A built-in table of instance types and their limits, for use without calling the cloud.
 //!
-//! Numbers are those of Alibaba Cloud's pages of instance families, and of answers of DescribeInstanceTypes that are public.
-//! A page says nothing of trunks, so these are known only where an answer was found. No number here is derived from a
-//! type's size or family: the families break every such rule.
+//! The numbers come from Alibaba Cloud's pages on instance families, and from published
+//! DescribeInstanceTypes responses. The pages do not mention trunks, so trunk limits are included
+//! only where a response was found. No number is derived from a type's size or family, because no
+//! such pattern holds for all families.
 
 use super::{InstanceLimits, near};
 
-/// One type's numbers, in the order of the table's columns.
+/// The limits of one instance type in the built-in table.
 struct Row {
     instance_type: &'static str,
     enis: u32,
     addresses: u32,
     ipv6: Option<u32>,
-    /// EniTotalQuantity, and whether it can trunk.
+    /// The type's `EniTotalQuantity` and whether it supports trunks, if known.
     trunk: Option<(u32, bool)>,
 }
 
-/// The limits of a type; none = it is not in the catalogue.
+/// Returns the limits of an instance type, or `None` if it is not in the catalogue.
 pub fn find(instance_type: &str) -> Option<InstanceLimits> {
     let row = TABLE.iter().find(|row| row.instance_type == instance_type);
     row.map(Row::limits)
 }
 
-/// All types with their limits, families together.
+/// Returns all known instance types with their limits, grouped by family.
 pub fn all() -> impl Iterator<Item = (&'static str, InstanceLimits)> {
     TABLE.iter().map(|row| (row.instance_type, row.limits()))
 }
 
-/// Known types whose names are near to this one, nearest first; a few at most, perhaps none.
+/// Returns up to four known instance types whose names are similar to this one, closest first.
 pub fn like(instance_type: &str) -> Vec<&'static str> {
     near::near(instance_type, TABLE.iter().map(|row| row.instance_type))
 }
 
-/// Why a type cannot be used that is not in the catalogue, with those that may have been meant.
+/// Builds the error message for an instance type that is not in the catalogue. It suggests similar
+/// names if there are any.
 pub fn unknown(instance_type: &str) -> String {
     let like = like(instance_type);
     match like.is_empty() {
@@ -79,7 +81,9 @@ const fn with_trunk(row: Row, total_enis: u32, can_trunk: bool) -> Row {
     }
 }
 
-/// Type, ENIs with the primary one, IPv4 and IPv6 addresses on each; then the total of ENIs, where it is known.
+/// The known instance types. Each row has the name, the number of ENIs including the primary one,
+/// and the IPv4 and IPv6 addresses per ENI. `with_trunk` adds the total number of ENIs and the
+/// trunk support, where known.
 const TABLE: [Row; 59] = [
     row("ecs.g7.large", 3, 6, 6),
     with_trunk(row("ecs.g7.xlarge", 4, 15, 15), 20, true),
@@ -138,7 +142,8 @@ const TABLE: [Row; 59] = [
     with_trunk(row("ecs.t1.xsmall", 1, 1, 0), 1, false),
     with_trunk(row("ecs.ebmg5.24xlarge", 32, 10, 0), 32, false),
     with_trunk(row("ecs.ebmre7p.32xlarge", 32, 15, 1), 110, true),
-    // Its members were seen on a node, 13 of them with 2 ENIs; its IPv6 addresses nobody has said.
+    // The trunk limit was observed on a real node (13 members with 2 ENIs). The IPv6 limit is
+    // unknown.
     Row {
         instance_type: "ecs.gn6i-c4g1.xlarge",
         enis: 2,

@@ -1,13 +1,15 @@
-//! Which names somebody may have meant who mistyped one.
+//! Suggests similar names for a mistyped one.
 
-/// How many are named: a screen's line.
+/// The maximum number of suggestions, so that they fit on one line.
 const NEAR_MAX: usize = 4;
-/// A name that needs more changes than this has nothing to do with what was typed.
+/// The largest edit distance at which a name is still suggested.
 const CHANGES_MAX: usize = 6;
 
-/// The nearest of these names, nearest first; of equally near ones the first in the list.
+/// Returns the names that are most similar to `typed`, closest first. Equally close names keep
+/// their order.
 pub(super) fn near<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
-    // A name much longer or shorter is far off, and long ones are costly to measure.
+    // Skip names of a very different length. They cannot be close, and computing the distance is
+    // expensive for long strings.
     let about = names.filter(|name| name.len().abs_diff(typed.len()) <= CHANGES_MAX);
     let measured = about.map(|name| (changes(typed, name), name));
     let mut measured: Vec<(usize, &str)> = measured
@@ -18,7 +20,8 @@ pub(super) fn near<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Vec
     measured.into_iter().map(|(_, name)| name).collect()
 }
 
-/// How many bytes have to be put in, left out or replaced to make one of the other (Levenshtein's distance).
+/// Returns the Levenshtein distance: how many bytes must be inserted, deleted or replaced to turn
+/// one string into the other.
 pub fn changes(one: &str, other: &str) -> usize {
     let mut row: Vec<usize> = (0..=other.len()).collect();
     for (at, left) in one.bytes().enumerate() {

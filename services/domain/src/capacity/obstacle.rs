@@ -1,11 +1,12 @@
-//! What keeps a node from joining, with both numbers.
+//! The reasons why a node's instance type may be unsuitable for a pool.
 
 use super::{ENIS_WITHOUT_RDMA, InstanceLimits, NodeMode, NodeSetup, Stack};
 
-/// Why a node of some type may not join. Shown, it is a sentence that still wants its subject: the type's name.
+/// Why a node of some instance type may not join a pool. The `Display` text is meant to follow the
+/// instance type's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Obstacle {
-    /// Too small for the mode.
+    /// The instance type supports too few pods in this mode.
     #[error(
         "supports only {pods} {} in {} mode, but more than {threshold} are needed",
         if *pods == 1 { "pod" } else { "pods" },
@@ -13,49 +14,51 @@ pub enum Obstacle {
     )]
     TooFewPods {
         mode: NodeMode,
-        /// What it gives.
+        /// The number of pods that the instance type supports.
         pods: u64,
-        /// What is not enough.
+        /// The number of pods that it would have to exceed.
         threshold: u64,
     },
-    /// In shared mode each pod has an address of both families on one ENI.
+    /// The IPv4 and IPv6 limits per ENI differ. In shared mode they must be equal, because each pod
+    /// needs both addresses on the same ENI.
     #[error(
         "supports {ipv4} IPv4 but {ipv6} IPv6 addresses per ENI; dual stack in shared mode needs the same number of both, so use another \
          instance type or exclusive mode"
     )]
     Ipv6Differs {
-        /// Of IPv4.
+        /// The limit for IPv4 addresses per ENI.
         ipv4: u32,
-        /// Of IPv6.
+        /// The limit for IPv6 addresses per ENI.
         ipv6: u32,
     },
-    /// In exclusive mode one is enough.
+    /// The instance type has no IPv6 addresses on ENIs. Dual stack in exclusive mode needs one per
+    /// ENI.
     #[error(
         "does not support IPv6 addresses on ENIs, which dual stack needs; use another instance type, or IPv4 only"
     )]
     Ipv6Missing,
-    /// Dual stack, and nobody has said.
+    /// Dual stack is requested, but the instance type's IPv6 limit is unknown.
     #[error(
         "has an unknown IPv6 address limit per ENI, so Berth cannot verify that it supports dual stack; look up EniIpv6AddressQuantity in \
          the cloud's DescribeInstanceTypes"
     )]
     Ipv6Unknown,
-    /// The cloud has one or the other.
+    /// The cloud does not support eRDMA and dual stack together.
     #[error("cannot have eRDMA and dual stack at once: switch one of them off")]
     RdmaWithDualStack,
-    /// A type without eRDMA.
+    /// The instance type does not support eRDMA.
     #[error("does not support eRDMA interfaces; use another instance type, or switch eRDMA off")]
     RdmaMissing,
-    /// Too few ENIs to keep one.
+    /// The instance type has too few ENIs to reserve one for eRDMA.
     #[error(
         "supports only {enis} ENIs, but more than {ENIS_WITHOUT_RDMA} are needed to reserve one for eRDMA; use a larger instance type, or \
          switch eRDMA off"
     )]
     RdmaWithoutRoom {
-        /// With the primary one.
+        /// The number of ENIs, including the primary one.
         enis: u32,
     },
-    /// eRDMA, and nobody has said.
+    /// eRDMA is requested, but the instance type's eRDMA limit is unknown.
     #[error(
         "has an unknown eRDMA interface limit, so Berth cannot verify that it supports eRDMA; look up EriQuantity in the cloud's \
          DescribeInstanceTypes"
@@ -66,7 +69,7 @@ pub enum Obstacle {
 // === impl Obstacle ===
 
 impl Obstacle {
-    /// For programs; stays.
+    /// Returns a stable, machine-readable code for this reason.
     pub fn code(&self) -> &'static str {
         match self {
             Self::TooFewPods { .. } => "too_few_pods",
@@ -81,7 +84,8 @@ impl Obstacle {
     }
 }
 
-/// All that stand in the way of a node with this many pods.
+/// Returns all reasons why a node with these limits and settings may not join a pool. `pods` is its
+/// pod capacity.
 pub(super) fn all(limits: &InstanceLimits, setup: &NodeSetup, pods: u64) -> Vec<Obstacle> {
     let mut obstacles = Vec::new();
     obstacles.extend(too_few_pods(setup, pods));

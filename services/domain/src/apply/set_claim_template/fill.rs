@@ -1,4 +1,5 @@
-//! Gives addresses to the slots of a template that have none, or none of its list.
+//! Assigns addresses to the slots of a claim template that have none, or whose addresses are
+//! outside the template's ranges.
 
 use crate::apply::{
     Context, Decided, Decision, create_claim, delete_claim, ending, given, invalid, is_adoptable,
@@ -11,7 +12,8 @@ use crate::row::{AddressState, Change, Claim, ClaimState, ClaimTemplate};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The numbers of the slots that need addresses if the template is to be like this. Refused while a pod has one of them.
+/// Returns the numbers of the slots that need new addresses to match `template`. Returns an error
+/// if a pod uses an address that the template no longer allows.
 pub fn open_slots(ledger: &Ledger, template: &ClaimTemplate) -> Result<Vec<u32>, Refusal> {
     let mut open = Vec::new();
     for number in 0..template.slots {
@@ -38,7 +40,7 @@ pub fn open_slots(ledger: &Ledger, template: &ClaimTemplate) -> Result<Vec<u32>,
     Ok(open)
 }
 
-/// Gives every open slot its set of the command's addresses.
+/// Distributes the command's addresses over the slots that need new addresses, in order.
 pub(super) fn all(
     context: &Context,
     changes: &mut Vec<Change>,
@@ -87,7 +89,9 @@ pub(super) fn all(
     Ok(())
 }
 
-/// Creates a slot again that its policy has ended. None = the claim is no such slot of a template with a list; a bind makes the others.
+/// Re-creates a slot's claim after its release policy has deleted it. Returns `None` unless the
+/// claim is a missing slot of a template with address ranges. In other templates, the next ADD
+/// re-creates the slot.
 pub(in crate::apply) fn refill(context: &Context, command: &CreateClaim) -> Option<Decided> {
     let ClaimIdentity::Slot { number, .. } = command.name.identity else {
         return None;
@@ -136,7 +140,8 @@ fn new_slot(
     })
 }
 
-/// Gives a slot without a holder the addresses and the policy of `wanted`. One family may stay as it is, unless it is on an ENI.
+/// Gives an unused slot the addresses and the policy of `wanted`. The slot may keep its address of
+/// one IP family, unless that address is on an ENI.
 fn move_slot(
     context: &Context,
     changes: &mut Vec<Change>,

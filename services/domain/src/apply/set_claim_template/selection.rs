@@ -1,4 +1,5 @@
-//! Checks which pods a claim template is for.
+//! Validates which pods a claim template selects. No two templates may select the same pods for the
+//! same vSwitch.
 
 use super::slots;
 use crate::apply::set_pod_networking::selector;
@@ -16,7 +17,8 @@ pub(super) fn check(
     selector::labels("pod_labels", template.selector.as_ref())?;
     let version = context.ledger.version();
     let name = &template.name;
-    // A mistaken workload can be corrected without losing the addresses.
+    // Allow changing the workload while no slot is in use, so that a mistake can be corrected
+    // without losing the addresses.
     let is_vacant = slots(context, known)
         .iter()
         .all(|(_, claim)| matches!(claim.state, ClaimState::Held { .. }));
@@ -33,7 +35,8 @@ pub(super) fn check(
         return Err(invalid("workload", reason));
     }
     let is_twin = |other: &&Arc<ClaimTemplate>| {
-        // The vSwitch tells which of a pod's interfaces a template is for.
+        // Two templates may select the same pods if their vSwitches differ, because they then apply
+        // to different interfaces.
         let is_apart = other.vswitch != template.vswitch && version >= OVERLAY;
         other.name != *name
             && other.name.cluster == name.cluster

@@ -1,7 +1,8 @@
-//! What cluster versions 1 to 4 kept of IPv4 addresses that were written as IPv6 (`::ffff:10.0.0.8`) becomes what it should have been.
+//! Repairs IPv4-mapped addresses (`::ffff:10.0.0.8`) when the cluster version rises to 5.
 //!
-//! A pair of 10.0.0.7 and ::ffff:10.0.0.8 was taken for one address of each family. It gets an IPv6 address in place of the second,
-//! which rests and is free again: no pod has it, because no kernel takes an IPv4 address with an IPv6 prefix length.
+//! Versions 1 to 4 accepted a pair such as 10.0.0.7 and ::ffff:10.0.0.8 as one address of each IP
+//! family. The mapped address is replaced by a real IPv6 address, and released. No pod can be using
+//! it, because the kernel rejects an IPv4 address with an IPv6 prefix length.
 
 use crate::address::{AddressRange, Family, merge, number};
 use crate::apply::{Context, ending, recovering};
@@ -12,7 +13,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Everything that can be mended. What cannot, because no IPv6 address is free or a job has it, stays: it does no harm.
+/// Replaces all IPv4-mapped addresses that can be replaced. The others stay, which is harmless.
+/// That happens if no IPv6 address is free, or if an ENI or a cloud job has the address.
 pub(super) fn mend(context: &Context, changes: &mut Vec<Change>) {
     let ledger = context.ledger;
     let exclusions = |row| exclusions(context, row);
@@ -128,7 +130,8 @@ fn of_allocation(context: &Context, changes: &mut Vec<Change>, row: &Arc<Allocat
     );
 }
 
-/// The new address gets the state that the old one has, if that was not freed before, and the old one cools.
+/// Gives the new address `state`. If the IPv4-mapped address still has that state, it is released
+/// and starts its cooling period.
 fn swap(
     context: &Context,
     changes: &mut Vec<Change>,
@@ -147,8 +150,9 @@ fn swap(
     changes.push(Change::address(vswitch, new, before, Some(state)));
 }
 
-/// Exclusions in the other spelling were kept from pods, but not from who asked for one of them.
-/// If somebody has one, they stay as they are.
+/// Returns the change that rewrites a vSwitch's IPv4-mapped exclusions as plain IPv4 ranges. The
+/// mapped form did not stop explicit requests for such an address. If an excluded address is in
+/// use, the exclusions stay unchanged.
 fn exclusions(context: &Context, row: &Arc<VSwitch>) -> Option<Change> {
     let span = |range: &AddressRange| (number(range.first), number(range.last));
     let plain = |range| {

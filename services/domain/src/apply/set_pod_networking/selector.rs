@@ -1,15 +1,18 @@
-//! Whom a PodNetworking selects: never everybody by accident, and by labels that there can be.
+//! Validates the selectors of a PodNetworking rule. They must use valid labels, and must not select
+//! every pod by accident.
 
 use super::super::invalid;
 use crate::outcome::Refusal;
 use crate::row::{LabelRequirement, LabelSelector, PodSelector};
 
-/// Names and values of one selector: far more than people write, and a row stays small.
+/// The maximum total size of a selector's keys and values. It is far more than users write, but
+/// keeps the row small.
 const BYTES_MAX: usize = 8_192;
-/// Kubernetes: the name of a label, without its prefix.
+/// Kubernetes' length limit for a label's name, not counting its prefix.
 const NAME_MAX: usize = 63;
 
-/// As it is kept: requirements in order, each once.
+/// Validates a rule's selectors, and returns them in the stored form, with sorted and deduplicated
+/// requirements.
 pub(super) fn checked(said: &PodSelector) -> Result<PodSelector, Refusal> {
     let pods = labels("pod_selector", said.pods.as_ref())?;
     let namespaces = labels("namespace_selector", said.namespaces.as_ref())?;
@@ -58,7 +61,8 @@ pub(in crate::apply) fn labels(
     Ok(Some(LabelSelector::of(said.requirements.clone())))
 }
 
-/// A label that Kubernetes would not take is on no pod: who asks for it has mistyped it.
+/// Checks that a requirement is valid in Kubernetes. An invalid label cannot be on any pod, so it
+/// must be a typo.
 fn check(one: &LabelRequirement) -> Result<(), String> {
     let key = one.key.as_str();
     let (prefix, name) = key.split_once('/').unwrap_or(("a", key));
@@ -85,7 +89,7 @@ fn check(one: &LabelRequirement) -> Result<(), String> {
     }
 }
 
-/// It begins and ends with a letter or a digit.
+/// Returns true if `text` begins and ends with an ASCII letter or digit.
 fn is_framed(text: &str) -> bool {
     let is_frame = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
     is_frame(text.as_bytes().first()) && is_frame(text.as_bytes().last())
