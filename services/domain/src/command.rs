@@ -1,4 +1,4 @@
-//! Everything that can be asked of the ledger. One variant here, one file in `apply/`.
+//! The commands that the ledger accepts. The logic of each command is in a file in `apply/`.
 
 use crate::address::{AddressRange, NetworkKind, Subnet};
 use crate::event::Writer;
@@ -56,134 +56,148 @@ pub use session::{
 pub use withhold::Withhold;
 
 stored! {
-    /// Everything that can be asked.
+    /// A request to change the ledger. Commands are stored in the Raft log, and every replica
+    /// applies them.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum Command {
-        /// A new vSwitch.
+        /// Creates a vSwitch.
         CreateVSwitch(command: CreateVSwitch) = 16 hashed 0,
-        /// Ends a vSwitch that nothing uses.
+        /// Deletes a vSwitch that is no longer in use.
         DeleteVSwitch(command: DeleteVSwitch) = 17 hashed 1,
-        /// Makes a node known, or changes its attributes.
+        /// Registers a node, or updates its attributes.
         RegisterNode(command: RegisterNode) = 18 hashed 2,
-        /// Forgets a node; with a confirmed death its allocations end.
+        /// Removes a node. If the node is confirmed dead, its pods' addresses are released.
         RemoveNode(command: RemoveNode) = 19 hashed 3,
-        /// A new claim, with its addresses.
+        /// Creates a claim with its addresses.
         CreateClaim(command: CreateClaim) = 20 hashed 4,
-        /// Ends a claim.
+        /// Deletes a claim, and releases its addresses.
         DeleteClaim(command: DeleteClaim) = 21 hashed 5,
-        /// Free addresses become a node's warm ones.
+        /// Pre-allocates free addresses to a node, so that they are ready for its next pods.
         Stock(command: Stock) = 22 hashed 6,
-        /// A node's warm addresses become free.
+        /// Takes back a node's pre-allocated addresses, so that they become free.
         Reclaim(command: Reclaim) = 23 hashed 7,
-        /// An attachment gets addresses: the ADD.
+        /// Assigns addresses to a pod interface (a CNI ADD).
         Bind(command: Bind) = 24 hashed 8,
-        /// An attachment ends: the DEL.
+        /// Releases the addresses of a pod interface (a CNI DEL).
         Release(command: Release) = 25 hashed 9,
-        /// Everything due at the header's ledger time.
+        /// Processes everything that has expired by the log entry's time, such as claims' TTLs and
+        /// the waiting periods of released addresses.
         Expire(command: Expire) = 26 hashed 10,
-        /// Makes a replica known.
+        /// Registers a server as a cluster member.
         RegisterMember(command: RegisterMember) = 27 hashed 11,
-        /// Forgets a replica.
+        /// Removes a server from the cluster's members.
         RemoveMember(command: RemoveMember) = 28 hashed 12,
         /// Raises the cluster version.
         SetClusterVersion(command: SetClusterVersion) = 31 hashed 15,
-        /// Mends one thing that a check found wrong.
+        /// Repairs one inconsistency that `berthctl check` found.
         Repair(command: Repair) = 32 hashed 16,
-        /// Changes nothing: what a rehearsed upgrade writes.
+        /// Changes no data. Tests write it to the log to rehearse an upgrade.
         Rehearse(command: Rehearse) = 100 hashed 84,
-        /// Begins the cluster anew out of a backup or of one member's directory.
+        /// Starts a recovery, for example from a backup or from one member's data directory.
         Recover(command: Recover) = 29 hashed 13,
-        /// What lives on a node, after a recovery.
+        /// Reports the pods that run on a node, after a recovery.
         ConfirmNode(command: ConfirmNode) = 30 hashed 14,
-        /// Cloud calls are to be made for a node's ENIs: the intent.
+        /// Starts a cloud job, which records a planned change to an ENI before any cloud API call
+        /// is made.
         BeginJob(command: BeginJob) = 33 hashed 17,
-        /// What came of a job's call, or of a look at the cloud.
+        /// Reports the result of a cloud job's current step.
         AdvanceJob(command: AdvanceJob) = 34 hashed 18,
-        /// Addresses are somebody else's in the cloud, or are not any more.
+        /// Records that something outside Berth has started or stopped using some addresses.
         NoteForeign(command: NoteForeign) = 35 hashed 19,
-        /// A new pool of nodes, or other settings of a known one.
+        /// Creates or updates a node pool.
         SetNodePool(command: SetNodePool) = 36 hashed 20,
-        /// Ends a pool that has no nodes.
+        /// Deletes a node pool that has no nodes.
         DeleteNodePool(command: DeleteNodePool) = 37 hashed 21,
-        /// Other CIDRs, exclusions or rest of a known vSwitch.
+        /// Changes an existing vSwitch's CIDRs, exclusions, cooling period or other settings.
         SetVSwitch(command: SetVSwitch) = 38 hashed 22,
-        /// Changes a vSwitch's tags or reservations.
+        /// Changes a vSwitch's optional settings, such as its tags or reservations.
         NoteVSwitch(command: NoteVSwitch) = 39 hashed 23,
-        /// Sets a namespace's quota; one without limits is deleted.
+        /// Sets a namespace's quota, or deletes it if it has no limits.
         SetQuota(quota: Quota) = 230 hashed 230,
-        /// Records addresses that a running pod has from another IPAM.
+        /// Records the addresses that a running pod got from another IPAM system.
         Adopt(command: Adopt) = 231 hashed 231,
-        /// Records an ENI that another IPAM has created.
+        /// Records an ENI that another IPAM system has created.
         AdoptEni(command: AdoptEni) = 232 hashed 233,
-        /// Records an ENI of this cluster as the cloud shows it, where the ledger lacks it, its place or some of its addresses.
+        /// Updates the ledger to match one of this cluster's ENIs in the cloud, if it lacks the
+        /// ENI, its node or some of its addresses.
         RecoverEni(command: AdoptEni) = 720 hashed 172,
-        /// Free, warm and cooling addresses become foreign, until a [`Command::NoteForeign`] frees them.
+        /// Marks unassigned addresses as used outside Berth, until a [`Command::NoteForeign`] frees
+        /// them.
         Withhold(command: Withhold) = 300 hashed 232,
-        /// Records a fact about the cloud, or that all ENIs are to be returned.
+        /// Records information about the cloud, or that all ENIs are to be returned to it.
         NoteCloud(command: NoteCloud) = 310 hashed 240,
-        /// A new PodNetworking, or another meaning of a known one.
+        /// Creates or updates a PodNetworking rule.
         SetPodNetworking(command: SetPodNetworking) = 40 hashed 24,
-        /// Ends a PodNetworking.
+        /// Deletes a PodNetworking rule.
         DeletePodNetworking(command: DeletePodNetworking) = 41 hashed 25,
-        /// A node's agent begins to speak for it.
+        /// Opens or updates the session in which an agent acts for its node.
         OpenSession(command: OpenSession) = 50 hashed 34,
-        /// A node's agent was not heard of for too long.
+        /// Expires the session of an agent that has not renewed it in time.
         ExpireSession(command: ExpireSession) = 51 hashed 35,
-        /// Records where other nodes send the packets for a node's pods.
+        /// Records the addresses and port to which other nodes send packets for a node's pods.
         SetNodeEndpoint(command: SetNodeEndpoint) = 52 hashed 36,
         /// Records the security groups of a node's instance.
         SetNodeGroups(command: SetNodeGroups) = 58 hashed 42,
-        /// Records which Node object of Kubernetes a node's machine has.
+        /// Records the UID of a node's Kubernetes Node object.
         SetNodeUid(command: SetNodeUid) = 59 hashed 43,
-        /// A node's machine has another machine id now.
+        /// Updates a node's machine ID.
         SetNodeIdentity(command: SetNodeIdentity) = 590 hashed 190,
-        /// Records that a boot is another machine's, so that no later leader takes it for a reboot.
+        /// Records that a boot ID belongs to another machine with the same node name, so that no
+        /// later leader mistakes it for a reboot.
         RefuseBoot(command: RefuseBoot) = 591 hashed 191,
-        /// Drops the rows of free addresses, so that the ledger does not grow with its age.
+        /// Drops the rows of free addresses, so that the ledger does not keep growing over time.
         Forget(command: Forget) = 592 hashed 192,
-        /// Records that the leader's wall clock has jumped, so that the history can tell which times are wrong.
+        /// Records that the leader's wall clock has jumped, so that wrong timestamps in the history
+        /// can be identified.
         NoteClockStep(step: crate::row::ClockStep) = 593 hashed 193,
-        /// Changes an egress claim's selector, blocks or announcers.
+        /// Changes an egress claim's pod selector, its port blocks, or the nodes that announce its
+        /// address.
         SetEgress(command: SetEgress) = 594 hashed 194,
-        /// Changes a node's fences.
+        /// Changes a node's fencing state, such as the pods that it must block.
         SetFence(command: SetFence) = 680 hashed 168,
-        /// Warm addresses become the agent's of their node, or are warm as before.
+        /// Lends pre-allocated addresses to a node's agent for use without a leader, or takes them
+        /// back.
         Lend(command: Lend) = 70 hashed 54,
-        /// An attachment gets addresses that are lent to its node's agent: an ADD too.
+        /// Assigns addresses that were lent to the node's agent to a pod interface (a CNI ADD).
         BindLent(command: BindLent) = 71 hashed 55,
-        /// Several attachments of one pod get addresses, or none does: the ADD of all its interfaces.
+        /// Assigns addresses to several interfaces of one pod. Either all get addresses, or none
+        /// does.
         BindAll(command: BindAll) = 80 hashed 64,
-        /// Subnets, reservations and claims are created or changed, all or none.
+        /// Imports subnets, reservations and claims, or a node with its ENIs and pods, in one
+        /// atomic operation.
         Import(command: Import) = 250 hashed 250,
         /// Sets a claim's description.
         DescribeClaim(command: DescribeClaim) = 251 hashed 251,
-        /// A new claim template, or other settings of a known one.
+        /// Creates or updates a claim template.
         SetClaimTemplate(command: SetClaimTemplate) = 60 hashed 44,
-        /// Ends a claim template and its slots.
+        /// Deletes a claim template and the claims of its slots.
         DeleteClaimTemplate(command: DeleteClaimTemplate) = 61 hashed 45,
-        /// A claim ends by another policy, or later.
+        /// Changes a claim's release policy, or extends its TTL.
         ExtendClaim(command: ExtendClaim) = 62 hashed 46,
-        /// A claim is somebody else's from now on.
+        /// Transfers a claim to another owner.
         TransferClaim(command: TransferClaim) = 63 hashed 47,
-        /// A claim gets addresses of another vSwitch.
+        /// Gives a claim new addresses from another vSwitch.
         MoveClaim(command: MoveClaim) = 64 hashed 48,
-        /// Records what the leader has found out about a claim.
+        /// Updates a claim with information that the leader has from Kubernetes or from the
+        /// history.
         NoteClaim(command: NoteClaim) = 65 hashed 49,
-        /// Creates the claim that a waiting ADD would make itself, if the cloud did not have to bring its named address first.
+        /// Creates a claim for a waiting ADD that requests a specific address. The ADD cannot
+        /// create the claim itself, because the cloud must first add the address to an ENI.
         CreateClaimForAdd(command: CreateClaim) = 780 hashed 178,
-        /// Records the owners of a pod that was bound before facts named them.
+        /// Records the owners of a pod that got its addresses before the operator reported them.
         NoteOwners(command: NoteOwners) = 660 hashed 66,
-        /// A migrating guest runs in its other sandbox, and its claim's addresses follow it.
+        /// Binds a claim's addresses to the other sandbox of a live migration, once the guest runs
+        /// there.
         SwitchSandbox(command: SwitchSandbox) = 220 hashed 220,
-        /// Revokes an identity or one of its certificates, or takes that back.
+        /// Revokes an identity or one of its certificates, or undoes a revocation.
         SetRevoked(command: SetRevoked) = 90 hashed 74,
         /// Records which certificate a node uses.
         SetNodeCertificate(command: SetNodeCertificate) = 91 hashed 75,
-        /// Acknowledges a finding, or replaces its acknowledgement.
+        /// Acknowledges a problem that `berthctl check` reports, or replaces its acknowledgement.
         Acknowledge(command: Acknowledge) = 560 hashed 160,
-        /// Ends an acknowledgement early.
+        /// Deletes an acknowledgement before it expires.
         Unacknowledge(command: Unacknowledge) = 561 hashed 161,
-        /// Creates a BGP peer, or replaces a known one.
+        /// Creates a BGP peer, or replaces an existing one.
         SetBgpPeer(command: SetBgpPeer) = 480 hashed 148,
         /// Deletes a BGP peer.
         DeleteBgpPeer(command: DeleteBgpPeer) = 481 hashed 149,
@@ -191,60 +205,71 @@ stored! {
 }
 
 stored! {
-    /// See [`Command::CreateVSwitch`]. Refused if the name exists, a CIDR has host bits or overlaps another vSwitch's.
+    /// Creates a vSwitch. Refused if the name is taken, or if a CIDR has host bits set or overlaps
+    /// another vSwitch.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct CreateVSwitch {
         /// No other vSwitch may have this name.
         pub name: VSwitchName = 1,
-        /// May be empty.
+        /// The zone whose nodes can use the vSwitch. It may be empty.
         pub zone: Zone = 2,
-        /// At least one family.
+        /// The IPv4 subnet. At least one of `ipv4` and `ipv6` is required.
         pub ipv4: Option<Subnet> = 3,
-        /// At least one family.
+        /// The IPv6 subnet. At least one of `ipv4` and `ipv6` is required.
         pub ipv6: Option<Subnet> = 4,
-        /// By the administrator; those by rule are added.
+        /// The ranges that the administrator excludes. The ledger adds the automatic exclusions.
         pub exclusions: Vec<AddressRange> = 5,
-        /// ms of ledger time.
+        /// How long a released address must wait before it is reused, in ms of ledger time.
         pub cooling_ms: u64 = 6,
-        /// Which rule excludes.
+        /// The kind of network (routed or VPC), which determines the addresses that are excluded
+        /// automatically.
         pub kind: NetworkKind = 7 => (hash_network),
-        /// As the cloud names it; of a VPC only, and unique.
+        /// The cloud's ID of the vSwitch. It must be unique, and is allowed only in a VPC.
         pub cloud: Option<CloudVSwitchId> = 8 => unhashed,
-        /// Fencing `lease`; of a routed one only.
+        /// Turns on the fencing mode `lease`, in which a node blocks its static addresses when its
+        /// session expires. Allowed only on a routed vSwitch.
         pub lease: bool = 9 => unhashed,
-        /// Of a routed one only.
+        /// The settings for masquerading and for announcing addresses. Allowed only on a routed
+        /// vSwitch.
         pub outside: Outside = (default 480) => (hash_outside),
-        /// Fencing `overlay`; only for a routed vSwitch without `lease`.
+        /// Turns on the fencing mode `overlay`, in which the other nodes drop the packets of an
+        /// evicted pod. Allowed only on a routed vSwitch without `lease`.
         pub overlay_fencing: bool = 680 => (hash_created_fencing),
     }
 }
 
 stored! {
-    /// See [`Command::SetVSwitch`]. Before cluster version 9, each CIDR holds the old one or lies in it; refused while an address that would not be given out any more
-    /// is other than free, cooling or foreign.
+    /// Changes an existing vSwitch. Refused if it would remove an address that is in use. In a
+    /// cloud, and everywhere before cluster version 9, each new CIDR must contain the old one or
+    /// lie within it.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetVSwitch {
         /// The vSwitch to change.
         pub name: VSwitchName = 1,
-        /// Of the families that it has.
+        /// The new IPv4 subnet. It must be set exactly if the vSwitch already has one.
         pub ipv4: Option<Subnet> = 2,
-        /// Of the families that it has.
+        /// The new IPv6 subnet. It must be set exactly if the vSwitch already has one.
         pub ipv6: Option<Subnet> = 3,
-        /// By the administrator, all of them; those by rule are added.
+        /// The complete list of ranges that the administrator excludes. The ledger adds the
+        /// automatic exclusions.
         pub exclusions: Vec<AddressRange> = 4,
-        /// ms of ledger time.
+        /// How long a released address must wait before it is reused, in ms of ledger time.
         pub cooling_ms: u64 = 5,
-        /// Fencing `lease`; of a routed one only.
+        /// Whether to use the fencing mode `lease`, in which a node blocks its static addresses
+        /// when its session expires. Allowed only on a routed vSwitch.
         pub lease: bool = 6 => (hash_lease),
-        /// None = they stay as they are.
+        /// The new settings for masquerading and for announcing addresses. If `None`, they stay
+        /// unchanged.
         pub outside: Option<Outside> = 480 => late,
-        /// Fencing `overlay`; only for a routed vSwitch without `lease`.
+        /// Whether to use the fencing mode `overlay`, in which the other nodes drop the packets of
+        /// an evicted pod. Allowed only on a routed vSwitch without `lease`.
         pub overlay_fencing: bool = 680 => (hash_changed_fencing),
     }
 }
 
 stored! {
-    /// See [`Command::DeleteVSwitch`]. Refused while any address is other than free, cooling, foreign or excluded, or a claim lives in it.
+    /// Deletes a vSwitch. Refused while a pod, claim, ENI or agent has one of its addresses, or
+    /// while another row refers to it.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct DeleteVSwitch {
         /// The vSwitch to delete.
@@ -253,151 +278,164 @@ stored! {
 }
 
 stored! {
-    /// See [`Command::RegisterNode`]. The same identity changes attributes; another identity under a known name is refused.
+    /// Registers a node, or updates the node that has the same identity. Refused if the name
+    /// belongs to a node with another identity.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct RegisterNode {
-        /// The node's name. It is only an attribute: `identity` says which node this is.
+        /// The node's name. It is only an attribute, because `identity` identifies the node.
         pub name: NodeName = 1,
-        /// What makes it this node.
+        /// The instance ID or machine ID that identifies the node's machine.
         pub identity: NodeIdentity = 3,
-        /// May be empty.
+        /// The node's zone. It may be empty.
         pub zone: Zone = 2,
-        /// May be empty.
+        /// The node's cloud instance type. It may be empty.
         pub instance_type: InstanceType = 4,
-        /// ENI slots for pods; 0 = no limit.
+        /// The number of ENIs that the node can have for pods, or 0 for no limit.
         pub eni_slots: u32 = 6,
-        /// Per ENI; 0 = no limit.
+        /// The number of addresses that fit on one ENI, or 0 for no limit.
         pub addresses_per_eni: u32 = 7,
-        /// Per family; 0 in a pool, which says it itself.
+        /// How many warm (pre-allocated) addresses the node keeps for each IP family. It must be 0
+        /// for a node in a pool, because the pool's settings apply instead.
         pub warm_target: u32 = 5 => (hash_warm_target),
-        /// Into which pool. It has to have a vSwitch in the node's zone.
+        /// The pool to put the node in. The pool must have a vSwitch in the node's zone.
         pub pool: Option<NodePoolId> = 8 => unhashed,
-        /// Nobody has registered it: it joins by what Kubernetes says of it.
+        /// True if the node is added automatically from its Kubernetes Node object, rather than
+        /// registered manually.
         pub joined: bool = 9 => late,
     }
 }
 
 stored! {
-    /// See [`Command::RemoveNode`]. Without `confirmed_dead` refused while it has allocations.
+    /// Removes a node. Unless `confirmed_dead` is set, this is refused while pods may still use
+    /// addresses on the node.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct RemoveNode {
         /// The node to remove.
         pub node: NodeId = 1,
-        /// An audited word that nothing runs there any more: its allocations end, claims become hand-over ready.
+        /// Confirms that nothing runs on the node any more. Its allocations are then released, and
+        /// their claims can go to new pods. The history records the confirmation.
         pub confirmed_dead: bool = 2,
     }
 }
 
 stored! {
-    /// See [`Command::CreateClaim`]. Addresses chosen by the leader or asked for; one per family of the vSwitch, or refused.
+    /// Creates a claim with addresses that the leader chose or the user requested. There must be
+    /// one for each IP family of the vSwitch.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct CreateClaim {
         /// No other claim may have this name.
         pub name: ClaimName = 1,
         pub vswitch: VSwitchId = 2,
-        /// IPv4 first.
+        /// The claim's addresses, with IPv4 first.
         pub addresses: Vec<IpAddr> = 3,
-        /// When it ends by itself.
+        /// Determines when the claim is deleted automatically.
         pub policy: Policy = 4,
-        /// Of the ENI on which it is used, 1 to 10; empty = others say it. Not in a routed network.
+        /// Up to 10 security groups for the ENI that carries the addresses. If empty, the
+        /// PodNetworking rule or the node pool determines them. Not allowed on a routed network.
         pub security_groups: Vec<SecurityGroup> = 5 => late,
     }
 }
 
 stored! {
-    /// See [`Command::DeleteClaim`].
+    /// Deletes a claim, and releases its addresses.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct DeleteClaim {
         /// The claim to delete.
         pub claim: ClaimId = 1,
-        /// An audited word that the holder is gone; without it refused while there is one.
+        /// Confirms that the pod that uses the claim is gone. Without this, a claim that is in use
+        /// cannot be deleted.
         pub override_holder: bool = 2,
-        /// Said by housekeeping when the pod of a `Delete` claim is gone: refused if there is a holder again.
+        /// True if the leader deletes the claim because of its release policy, for example because
+        /// its pod is gone. That is refused if a pod uses the claim again.
         pub policy_fired: bool = 3,
     }
 }
 
 stored! {
-    /// See [`Command::Stock`]. Refused as [`crate::outcome::Refusal::Taken`] if one is not free.
+    /// Pre-allocates free addresses to a node. Refused with [`crate::outcome::Refusal::Taken`] if
+    /// one of them is not free.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Stock {
         /// The vSwitch that the addresses belong to.
         pub vswitch: VSwitchId = 1,
         pub node: NodeId = 2,
-        /// On which ENI; none on a routed network.
+        /// The ENI that carries the addresses, or `None` on a routed network.
         pub eni: Option<EniId> = 3,
-        /// The free addresses that become warm on the node.
+        /// The free addresses to pre-allocate to the node.
         pub addresses: Vec<IpAddr> = 4,
     }
 }
 
 stored! {
-    /// See [`Command::Reclaim`]. Refused as `Taken` if one is not this node's idle one.
+    /// Takes back a node's pre-allocated addresses. Refused with `Taken` if one of them is not
+    /// pre-allocated to this node.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Reclaim {
-        /// The vSwitch that the addresses go back to.
+        /// The vSwitch that the addresses belong to.
         pub vswitch: VSwitchId = 1,
-        /// From which node. [`crate::row::NO_NODE`] = they are cooling, and the pod or claim that had them asks for them again.
+        /// The node that has the addresses. [`crate::row::NO_NODE`] is for recently released or
+        /// withheld addresses, which the pod or claim that had them requests again.
         pub node: NodeId = 2,
-        /// The warm addresses that the node gives up.
+        /// The addresses to take back.
         pub addresses: Vec<IpAddr> = 3,
     }
 }
 
 stored! {
-    /// See [`Command::Forget`].
+    /// Drops the rows of free addresses, to keep the ledger small.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Forget {
         /// The vSwitch that has the addresses.
         pub vswitch: VSwitchId = 1,
-        /// An address that is not free any more keeps its row.
+        /// The addresses whose rows are dropped. Any that are no longer free are skipped.
         pub addresses: Vec<IpAddr> = 2,
     }
 }
 
 stored! {
-    /// See [`Command::Expire`]. Takes a revision only if something was due.
+    /// Processes the rows that have expired. It uses up a revision only if there were any.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Expire {
-        /// At most so many rows.
+        /// The maximum number of rows to process.
         pub limit: u32 = 1,
     }
 }
 
 stored! {
-    /// See [`Command::RegisterMember`]. Refused if the id is known with another store, or the cluster id differs.
+    /// Registers a server as a cluster member, or updates it. Refused if the member ID is
+    /// registered with another data directory, or if the cluster ID differs.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct RegisterMember {
-        /// Of which Berth cluster.
+        /// The ID of the Berth cluster that the server belongs to.
         pub cluster: ClusterId = 6,
         pub id: MemberId = 1,
-        /// The name by which people know the member.
+        /// The member's human-readable name.
         pub name: NodeName = 2,
-        /// Where clients call it.
+        /// The URL at which clients reach the member.
         pub client_endpoint: Endpoint = 3,
-        /// Where the other replicas call it.
+        /// The URL at which the other members reach the member.
         pub peer_endpoint: Endpoint = 4,
-        /// Its store's uuid.
+        /// The UUID of the member's data directory.
         pub store: [u8; 16] = 5,
-        /// Whether it gets its vote once it has caught up.
+        /// Whether the member becomes a voter once it has caught up with the log.
         pub vote: Vote = 7 => (hash_vote),
     }
 }
 
-/// See [`RegisterMember`].
+/// Whether a server that is being registered becomes a Raft voter or stays a learner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Vote {
-    /// As it is known; a new member gets it.
+    /// An existing member keeps its setting, and a new member becomes a voter.
     #[default]
     AsKnown,
-    /// It stays a learner until somebody says otherwise.
+    /// The member stays a non-voting learner until an administrator promotes it.
     Withheld,
-    /// It gets it.
+    /// The member becomes a voter.
     Given,
 }
 
 stored! {
-    /// See [`Command::RemoveMember`].
+    /// Removes a server from the cluster's members.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct RemoveMember {
         /// The member to remove.
@@ -406,115 +444,130 @@ stored! {
 }
 
 stored! {
-    /// See [`Command::SetClusterVersion`]. Refused below the version that the cluster has. Proposed by a leader that has heard
-    /// of every member that it can apply the new one.
+    /// Raises the cluster version. A lower version is refused. The leader proposes this only after
+    /// every member has reported that it supports the new version.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct SetClusterVersion {
-        /// The version that the log is written at from here on.
+        /// The cluster version that the log uses from this entry on.
         pub to: ClusterVersion = 1,
     }
 }
 
 stored! {
-    /// See [`Command::Repair`]. Each is refused where what it mends is not broken: a repair never harms what is well.
+    /// A repair of one inconsistency in the ledger. Each is refused if the inconsistency does not
+    /// exist, so it cannot damage a healthy ledger.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum Repair {
-        /// An allocation on a node that is not there ends.
+        /// Releases an allocation whose node does not exist.
         EndAllocation {
-            /// The attachment whose allocation ends.
+            /// The pod interface whose allocation is released.
             key: AttachmentKey = 1,
-            /// Which bind was found.
+            /// The generation of the allocation that the check found.
             generation: Generation = 2,
         } = 1 hashed 0,
-        /// An address that is bound, warm or kept for something that is not there cools.
+        /// Releases an address that is recorded for an allocation, node or claim that does not
+        /// exist.
         FreeAddress {
-            /// The address that begins to cool.
+            /// The address to release. It becomes free after the usual cooling period.
             address: IpAddr,
         } = 2 hashed 1,
-        /// A claim that ends with its pod ends: it has no holder, and its pod does not exist.
+        /// Deletes an unused claim that should have been deleted together with its pod.
         EndClaim {
-            /// The claim that ends.
+            /// The claim to delete.
             claim: ClaimId = 1,
-            /// Of the last bind that was found: refused if it was bound since.
+            /// The claim's generation at the time of the check. The repair is refused if a pod has
+            /// used the claim since.
             generation: Generation = 2,
         } = 3 hashed 2,
-        /// An address gets the state that the other rows imply. If none lists it, it is withheld until an audit finds it unused.
+        /// Recomputes an address's state from the rows that list it. If none does, the address is
+        /// withheld until an audit finds it unused.
         RebuildAddress {
             address: IpAddr = 1,
         } = 4 hashed 3,
-        /// The jobs that contradict an ENI's row end. If the row itself is broken, a job deletes the ENI, unless a pod uses it.
+        /// Ends the cloud jobs that contradict an ENI's row. If the row itself is inconsistent,
+        /// starts a job that deletes the ENI, unless a pod uses it.
         MendEni {
             eni: EniNumber = 1,
         } = 5 hashed 4,
     }
 }
 
-/// See [`Command::Rehearse`].
+/// A command that changes no data. Tests write it to the log to rehearse an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rehearse;
 
 stored! {
-    /// See [`Command::Recover`]. From then on nothing is given out until every node has said what lives on it.
+    /// Starts a recovery. No addresses are assigned until every node has reported its running pods.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Recover {
-        /// The cluster's new id: what still speaks for the old one is refused by it. A recovery in place names the present one.
+        /// The cluster's new ID, so that servers of the old cluster are rejected. An in-place
+        /// recovery passes the current ID.
         pub cluster: ClusterId = 1,
         /// How the cluster was recovered.
         pub kind: RecoveryKind = 2,
-        /// How many revisions are skipped, [`crate::apply::JUMP_MIN`] at least: ids and revisions that the old cluster gave
-        /// after what is known here are never given again.
+        /// How many revisions to skip, at least [`crate::apply::JUMP_MIN`]. This ensures that IDs
+        /// and revisions that were issued after the backup are never reused.
         pub revision_jump: u64 = 3,
-        /// Nodes may have joined that the ledger does not know: an administrator has to say that there are none.
+        /// True if nodes may have joined that the ledger lacks. The recovery then also waits for an
+        /// administrator to confirm that there are none.
         pub unknown_nodes: bool = 4,
     }
 }
 
 stored! {
-    /// See [`Command::ConfirmNode`]. A node that owes nothing can only add sandboxes, until its first session.
+    /// Reports the pods that run on a node, after a recovery. If the recovery is not waiting for
+    /// this node, the report can only add sandboxes, and only until the node opens a session.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct ConfirmNode {
-        /// Which; [`crate::row::UNKNOWN_NODES`] = those that the ledger does not know.
+        /// The node that the report is about. [`crate::row::UNKNOWN_NODES`] represents all nodes
+        /// that the ledger lacks.
         pub node: NodeId = 1,
         pub word: Word = 2,
-        /// Every sandbox that lives there. An administrator's word is that there is none that the ledger does not know.
+        /// All sandboxes that run on the node. It is empty in an administrator's confirmation,
+        /// which states that the node runs none that the ledger lacks.
         pub live: Vec<Live> = 3,
     }
 }
 
-/// Whose word it is that tells what lives on a node.
+/// The source of a statement about which pods run on a node after a recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Word {
-    /// The node's own, complete.
+    /// The node's own complete report.
     Report,
-    /// An administrator's: the node is empty, or gone.
+    /// An administrator's confirmation that the node is gone, or runs no pods that the ledger
+    /// lacks.
     Admin,
-    /// The leader's: a recovery in place has waited long enough. The silent nodes keep all that they have.
+    /// The leader closes an in-place recovery after its timeout. Nodes that have not reported keep
+    /// all their addresses.
     Timeout,
-    /// One sandbox of a node that alone is ahead of the ledger. It takes nothing from another node.
+    /// One sandbox from a node that has seen changes which neither the ledger nor the other nodes
+    /// confirm. It never takes an address from another node.
     Outvoted,
 }
 
 stored! {
-    /// A sandbox that lives on a node, as the node sees it.
+    /// A running sandbox, as reported by its node after a recovery.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Live {
-        /// The attachment by which the node knows it.
+        /// The pod interface that the node reports.
         pub key: AttachmentKey = 1,
         pub boot: BootId = 2,
-        /// When its shim started, boot-time clock, ms.
+        /// The time at which the CNI plugin was invoked for the sandbox, in ms since the node
+        /// booted.
         pub invoked_at_ms: u64 = 3,
-        /// The pod that it runs.
+        /// The pod that the sandbox belongs to.
         pub pod: PodIdentity = 4,
-        /// On which ENI; none on a routed network.
+        /// The ENI that carries the addresses, or `None` on a routed network.
         pub eni: Option<EniId> = 5,
-        /// What it uses, IPv4 first.
+        /// The addresses that the sandbox uses, with IPv4 first.
         pub addresses: Vec<IpAddr> = 6,
-        /// None if the agent is of an older release.
+        /// The agent's record of the original assignment, or `None` if the agent is too old to
+        /// report it.
         pub bind: Option<ReportedBind> = 310 => late,
     }
 }
 
-/// Every name of [`Command::name`].
+/// All names that [`Command::name`] can return.
 pub const NAMES: &[&str] = &[
     "create-vswitch",
     "delete-vswitch",
@@ -579,7 +632,8 @@ pub const NAMES: &[&str] = &[
     "unacknowledge",
 ];
 
-/// The static text of a command's name, for whoever reads one back.
+/// Converts a command name that was read from storage into its static string. Returns `None` for an
+/// unknown name.
 pub fn cause(name: &str) -> Option<&'static str> {
     NAMES.iter().copied().find(|known| *known == name)
 }
@@ -587,7 +641,8 @@ pub fn cause(name: &str) -> Option<&'static str> {
 // === impl Command ===
 
 impl Command {
-    /// Whether a repeated request id asks for the same thing again: the first half of the BLAKE3 of what is hashed of it.
+    /// Returns the first 16 bytes of the command's BLAKE3 hash. It is used to check that a repeated
+    /// request ID comes with the same command.
     pub(crate) fn digest(&self) -> [u8; 16] {
         let mut bytes = Vec::with_capacity(256);
         Writer { bytes: &mut bytes }.put(self);
@@ -596,7 +651,7 @@ impl Command {
         digest
     }
 
-    /// Its name, as the history has it.
+    /// Returns the command's name as it appears in the history.
     pub fn name(&self) -> &'static str {
         match self {
             Self::CreateVSwitch(_) => "create-vswitch",
@@ -657,14 +712,15 @@ impl Command {
             Self::Unacknowledge(_) => "unacknowledge",
             Self::SetBgpPeer(_) => "set-bgp-peer",
             Self::DeleteBgpPeer(_) => "delete-bgp-peer",
-            // Its groups are its binds', and say so.
+            // No event has this name, because each interface is recorded as a separate "bind".
             Self::BindAll(_) => "bind-all",
             Self::Import(_) => "import",
             Self::DescribeClaim(_) => "describe-claim",
         }
     }
 
-    /// The bind, if it is an ADD that a leader has decided; of several the first.
+    /// Returns the bind if this is an ADD whose addresses the leader chose or approved. For several
+    /// interfaces, returns the first bind.
     pub fn decided_bind(&self) -> Option<&Bind> {
         match self {
             Self::Bind(bind) => Some(bind),
@@ -678,14 +734,14 @@ impl Command {
 // === impl Vote ===
 
 impl Vote {
-    /// Every one. The log numbers them as they stand here: new ones come last.
+    /// All variants. The log stores a variant by its position here, so add new variants at the end.
     pub const ALL: [Self; 3] = [Self::AsKnown, Self::Withheld, Self::Given];
 }
 
 // === impl Word ===
 
 impl Word {
-    /// Every one. The log numbers them as they stand here: new ones come last.
+    /// All variants. The log stores a variant by its position here, so add new variants at the end.
     pub const ALL: [Self; 4] = [Self::Report, Self::Admin, Self::Timeout, Self::Outvoted];
 }
 
@@ -703,7 +759,7 @@ impl Message for Rehearse {
     fn hash_fields(&self, _: &mut Writer<'_>) {}
 }
 
-// What is hashed in a way of its own, as with rows.
+// Custom hash functions for fields that are not hashed in the default way.
 
 fn hash_network(command: &CreateVSwitch, to: &mut Writer<'_>) {
     if command.lease {

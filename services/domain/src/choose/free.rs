@@ -1,6 +1,7 @@
-//! Addresses for claims that are made many at a time, or out of a range.
+//! Chooses addresses for claims that are created in bulk, or from given ranges.
 //!
-//! Unnamed ones are looked for from a vSwitch's end, because its actor gives dynamic ones out from its beginning: so the two rarely meet.
+//! Without ranges, the search starts at the end of the vSwitch. Dynamic addresses are assigned from
+//! the start, so the two rarely collide.
 
 use super::Families;
 use crate::address::{AddressRange, Family, address, number};
@@ -13,19 +14,20 @@ use crate::version::OWNERS;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// Addresses looked at for one choice: the largest vSwitch of a cloud has so many, and it takes milliseconds.
+/// The maximum number of addresses that one search examines. It equals the size of the largest
+/// cloud vSwitch, and takes only milliseconds.
 const LOOKS_MAX: usize = 65_536;
 
-/// There are not as many free addresses as are needed.
+/// The error when there are fewer available addresses than requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Short {
-    /// So many complete sets there are.
+    /// The number of complete address sets that were found.
     pub found: usize,
-    /// Why one of those that were asked for cannot be had, in words.
+    /// A message that explains why one of the requested addresses is unavailable.
     pub why: Option<String>,
 }
 
-/// What it takes to get a named address. The first is preferred.
+/// How much work it takes to obtain a requested address. Earlier variants are preferred.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Effort {
     OwnCooling,
@@ -34,7 +36,7 @@ enum Effort {
     Lent,
 }
 
-/// `count` sets for claims without a past; see [`complete_sets`].
+/// Chooses addresses for `count` new claims. See [`complete_sets`] for the details.
 pub fn free_sets(
     ledger: &Ledger,
     vswitch: &VSwitch,
@@ -50,10 +52,12 @@ pub fn free_sets(
     )
 }
 
-/// Gives each set an address of every family that it lacks, and returns one set after the other, IPv4 first.
+/// Adds an address of each missing IP family to every set, and returns all sets concatenated, with
+/// IPv4 first in each.
 ///
-/// A family that `ranges` name is taken out of those, in their order. There, warm addresses and the claims' `own_cooling` ones count too,
-/// because the leader takes them back.
+/// If `ranges` covers a family, its addresses come from those ranges, in order. Within the ranges,
+/// pre-allocated addresses and those in `own_cooling` (recently released by the same claims) count
+/// as available, because the leader can take them back.
 pub fn complete_sets(
     ledger: &Ledger,
     vswitch: &VSwitch,
@@ -90,7 +94,9 @@ pub fn complete_sets(
         let found = sets.iter().filter(|set| !lacks(set)).count();
         if found < sets.len() {
             let others = listed(ranges, family).filter(|at| !taken.contains(at));
-            // A cooling address is the best news, and one that a claim holds is most likely another slot's.
+            // Choose which unavailable address to explain. Prefer a recently released one, which
+            // will soon be free. Avoid one that belongs to a claim, which is probably another slot
+            // of the same template.
             let best = others.min_by_key(|at| {
                 (
                     ledger.phase(*at) != Phase::Cooling,
@@ -104,7 +110,8 @@ pub fn complete_sets(
     Ok(sets.concat())
 }
 
-/// The addresses of one family in these ranges, in their order, as far as a choice looks.
+/// Iterates over the addresses of one IP family in these ranges, in order, up to `LOOKS_MAX`
+/// addresses.
 pub fn listed(ranges: &[AddressRange], family: Family) -> impl Iterator<Item = IpAddr> {
     let own = ranges
         .iter()
@@ -114,7 +121,7 @@ pub fn listed(ranges: &[AddressRange], family: Family) -> impl Iterator<Item = I
         .take(LOOKS_MAX)
 }
 
-/// The `count` addresses that take the least effort, in the list's order.
+/// Returns the `count` addresses that are easiest to obtain, in their original order.
 fn easiest(
     list: impl Iterator<Item = IpAddr>,
     effort: impl Fn(IpAddr) -> Option<Effort>,
@@ -135,7 +142,7 @@ fn easiest(
     best.into_iter().map(|(_, _, at)| at).collect()
 }
 
-/// None = the address cannot be had.
+/// Returns how much work it takes to obtain the address, or `None` if it is unavailable.
 fn effort(
     ledger: &Ledger,
     vswitch: &VSwitch,
@@ -156,7 +163,8 @@ fn effort(
     (is_supported && !is_tied(ledger, address)).then_some(effort)
 }
 
-/// Where an address is warm or cools, if that is on an ENI.
+/// Returns the node and ENI of an address that is pre-allocated or recently released, if it is on
+/// an ENI.
 fn eni_of(state: &AddressState) -> Option<(NodeId, &EniId)> {
     match state {
         AddressState::Idle { node, eni }
@@ -176,7 +184,8 @@ fn is_tied(ledger: &Ledger, address: IpAddr) -> bool {
     place.is_some_and(|(node, eni)| is_primary(ledger, (node, Some(eni)), address))
 }
 
-/// A partner for a named address that is on an ENI, since a claim's addresses only move together.
+/// Finds an address that satisfies `fits`, and has the same state and ENI as `named`. A claim's two
+/// addresses must be on the same ENI, because they only move together.
 fn on_same_eni(ledger: &Ledger, named: IpAddr, fits: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
     let state = ledger.address_state(named)?;
     let (node, _) = eni_of(&state)?;
@@ -184,7 +193,7 @@ fn on_same_eni(ledger: &Ledger, named: IpAddr, fits: impl Fn(IpAddr) -> bool) ->
     standing.find_map(|(at, its)| (its == state && fits(at)).then_some(at))
 }
 
-/// Why an address that is asked for cannot be had.
+/// Returns a message that explains why a requested address is unavailable.
 fn obstacle(ledger: &Ledger, vswitch: &VSwitch, address: IpAddr) -> Option<String> {
     if is_tied(ledger, address) {
         return Some(format!(
@@ -197,12 +206,13 @@ fn obstacle(ledger: &Ledger, vswitch: &VSwitch, address: IpAddr) -> Option<Strin
     refusal.as_ref().map(Refusal::to_string)
 }
 
-/// Free addresses of one family, from the vSwitch's end.
+/// Returns up to `count` free addresses of one IP family, starting at the end of the vSwitch.
 pub fn free(ledger: &Ledger, vswitch: &VSwitch, family: Family, count: usize) -> Vec<IpAddr> {
     all_free(ledger, vswitch, family).take(count).collect()
 }
 
-/// The same, as far as a choice looks.
+/// Iterates over the free addresses of one IP family, starting at the end of the vSwitch. It
+/// examines at most `LOOKS_MAX` addresses.
 pub fn all_free(
     ledger: &Ledger,
     vswitch: &VSwitch,

@@ -1,4 +1,5 @@
-//! One node's warm addresses as its actor sees them: what to bind from, what to ask for, how much room is left.
+//! The leader's view of one node's warm (pre-allocated) addresses. It chooses addresses for new
+//! pods, and computes how many more to request.
 
 mod surplus;
 
@@ -11,33 +12,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// A vSwitch is asked again when fewer than this part of the target is left, so that asks come in batches.
+/// More addresses are requested once a node has less than 1/`LOW_PART` of its target, so that the
+/// requests come in batches.
 const LOW_PART: u32 = 2;
 
-/// See the module. Built from a ledger, then kept in step with every applied change.
+/// Tracks one node's warm (pre-allocated) addresses on the leader. It is built from the ledger, and
+/// then updated with every applied change.
 #[derive(Clone, Debug)]
 pub struct NodeStock {
     node: Arc<Node>,
-    /// Warm and not promised: (vSwitch, family as number, ENI) → addresses.
+    /// The warm addresses that are available for new pods, by vSwitch, IP family and ENI.
     warm: BTreeMap<(VSwitchId, Family, Option<EniId>), BTreeSet<u128>>,
-    /// The agent's, and where it stands.
+    /// Maps each address that is lent to the node's agent to its vSwitch and ENI.
     lent: BTreeMap<u128, (VSwitchId, Option<EniId>)>,
-    /// Chosen for an ADD, and where it stands.
+    /// Maps each address that was chosen for a pending command, such as an ADD, to its vSwitch and
+    /// ENI.
     promised: BTreeMap<u128, (VSwitchId, Option<EniId>)>,
-    /// Addresses of each family that stand on each ENI: bound, warm, cooling and held.
+    /// The number of IPv4 and IPv6 addresses on each ENI, whether or not a pod uses them.
     enis: BTreeMap<EniId, [u32; 2]>,
-    /// Asked for and not yet here, per vSwitch.
+    /// For each vSwitch, the number of address sets that were requested but have not arrived yet.
     asked: BTreeMap<VSwitchId, u32>,
-    /// A recovery is open: what is warm may be in use.
+    /// True while a recovery is open. Pods may then be using addresses that look warm.
     recovering: bool,
 }
 
-/// What is not to be chosen from.
+/// The ENIs and addresses to avoid when choosing an address.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Barred<'a> {
-    /// Nothing on these.
+    /// No address on these ENIs is chosen.
     pub enis: &'a [EniId],
-    /// None of these.
+    /// These addresses are not chosen.
     pub addresses: &'a [IpAddr],
 }
 
@@ -52,7 +56,7 @@ impl Barred<'_> {
 // === impl NodeStock ===
 
 impl NodeStock {
-    /// Of a node as the ledger has it; none if it has not.
+    /// Builds the view of a node from the ledger. Returns `None` if the node does not exist.
     pub fn new(ledger: &Ledger, id: NodeId) -> Option<Self> {
         let node = ledger.node(id)?.clone();
         let mut stock = Self {
@@ -77,12 +81,13 @@ impl NodeStock {
         Some(stock)
     }
 
-    /// The node's row.
+    /// Returns the node's row.
     pub fn node(&self) -> &Arc<Node> {
         &self.node
     }
 
-    /// Takes an applied change in; one of another node does nothing.
+    /// Updates the view with a change that the ledger has applied. Changes for other nodes are
+    /// ignored.
     pub fn observe(&mut self, change: &Change) {
         match change {
             Change::Recovery { after, .. } => {
@@ -103,7 +108,8 @@ impl NodeStock {
             } => {
                 self.pass(*vswitch, *address, before.as_ref(), after.as_ref());
             }
-            // A bound address names no ENI; its allocation does.
+            // Count assigned addresses through their allocation, because the state `Bound` does not
+            // include the ENI.
             Change::Allocation { before, after, .. } => {
                 for (row, come) in [(before, false), (after, true)] {
                     let row = row.as_ref().filter(|row| row.node == self.node.id);
@@ -147,7 +153,8 @@ impl NodeStock {
         self.warm.retain(|_, numbers| !numbers.is_empty());
     }
 
-    /// Whether an address without a sandbox stands on this node: on which ENI, and whether it is warm.
+    /// If an address without a pod is on this node, returns its ENI and whether it is available for
+    /// a new pod.
     fn standing(&self, state: Option<&AddressState>) -> Option<(Option<EniId>, bool)> {
         match state? {
             AddressState::Idle { node, eni } if *node == self.node.id => Some((eni.clone(), true)),
@@ -187,7 +194,8 @@ impl NodeStock {
         }
     }
 
-    /// Chooses and promises a warm set, all families on one ENI; none if there is no complete one.
+    /// Chooses one warm address of each IP family, all on the same ENI, and sets them aside for the
+    /// caller. Returns `None` if there is no complete set.
     pub fn take(
         &mut self,
         vswitch: VSwitchId,
@@ -196,7 +204,8 @@ impl NodeStock {
         self.take_beside(vswitch, families, Barred::default())
     }
 
-    /// The same, but none of these. From the fullest ENI that has one: others become empty the sooner.
+    /// Like `take`, but avoids the ENIs and addresses in `barred`. It prefers the fullest ENI, so
+    /// that other ENIs become empty sooner.
     pub fn take_beside(
         &mut self,
         vswitch: VSwitchId,
@@ -216,12 +225,13 @@ impl NodeStock {
         Some((eni, set))
     }
 
-    /// Whether [`Self::take_beside`] has something.
+    /// Returns true if [`Self::take_beside`] would find addresses.
     pub fn has_beside(&self, vswitch: VSwitchId, families: Families, barred: Barred<'_>) -> bool {
         self.complete_on(vswitch, families, barred).is_some()
     }
 
-    /// The fullest ENI that has a warm address of each of the families which is not barred.
+    /// Returns the fullest ENI that has an available, non-barred address of each IP family. The
+    /// inner `None` represents addresses that are on no ENI.
     fn complete_on(
         &self,
         vswitch: VSwitchId,
@@ -244,12 +254,12 @@ impl NodeStock {
             .filter(|_| !self.recovering)
     }
 
-    /// Addresses of each family that stand on an ENI: bound, warm, cooling and held.
+    /// Returns the number of IPv4 and IPv6 addresses on the ENI, whether or not a pod uses them.
     pub fn load_of(&self, eni: &EniId) -> [u32; 2] {
         self.enis.get(eni).copied().unwrap_or_default()
     }
 
-    /// Warm addresses on an ENI that are not promised, in order.
+    /// Returns the warm addresses on the ENI that are available for new pods, in order.
     pub fn warm_on(&self, eni: &EniId) -> Vec<IpAddr> {
         let here = |((_, _, on), _): &(&(VSwitchId, Family, Option<EniId>), &BTreeSet<u128>)| {
             on.as_ref() == Some(eni)
@@ -259,21 +269,22 @@ impl NodeStock {
             .collect()
     }
 
-    /// Where addresses that the agent offers stand, if they are lent to it and of one place.
+    /// Returns the vSwitch and ENI of addresses that the agent offers for a pod. Returns `None`
+    /// unless all are lent to that agent and have the same vSwitch and ENI.
     pub fn lent_at(&self, addresses: &[IpAddr]) -> Option<&(VSwitchId, Option<EniId>)> {
         let mut places = addresses.iter().map(|at| self.lent.get(&number(*at)));
         let first = places.next()??;
         places.all(|place| place == Some(first)).then_some(first)
     }
 
-    /// The addresses that the agent has, each with its ENI.
+    /// Returns the addresses that are lent to the node's agent, each with its ENI.
     pub fn lent(&self) -> impl Iterator<Item = (IpAddr, Option<&EniId>)> {
         self.lent
             .iter()
             .map(|(at, (_, eni))| (address(*at), eni.as_ref()))
     }
 
-    /// How many sets the agent has, of all vSwitches.
+    /// Returns how many address sets are lent to the node's agent, across all vSwitches.
     pub fn lent_sets(&self) -> u32 {
         let of = |family| {
             let lent = self.lent.keys();
@@ -292,7 +303,7 @@ impl NodeStock {
         rows.map(|((_, family, eni), numbers)| (*family, eni, numbers.len()))
     }
 
-    /// The promised addresses were not needed.
+    /// Makes addresses available again that were chosen for a command but not used.
     pub fn give_back(&mut self, addresses: &[IpAddr]) {
         for address in addresses {
             if let Some((vswitch, eni)) = self.promised.remove(&number(*address)) {
@@ -302,13 +313,14 @@ impl NodeStock {
         }
     }
 
-    /// Warm addresses of a vSwitch and family that are not promised.
+    /// Returns how many warm addresses of this vSwitch and IP family are available for new pods.
     pub fn warm(&self, vswitch: VSwitchId, family: Family) -> usize {
         let rows = self.of(vswitch).filter(|(of, ..)| *of == family);
         rows.map(|(.., count)| count).sum()
     }
 
-    /// How many sets to ask a vSwitch for, so that the warm target is reached; 0 while at least half of it is there or under way.
+    /// Returns how many address sets to request from the vSwitch to reach the node's target of warm
+    /// addresses. Returns 0 while at least half of the target is available or already requested.
     pub fn wanted(&self, vswitch: VSwitchId, families: Families) -> u32 {
         let target = self.node.warm_target;
         let warm = families
@@ -327,18 +339,19 @@ impl NodeStock {
         }
     }
 
-    /// So many sets were asked for.
+    /// Records that `count` address sets were requested from the vSwitch.
     pub fn asked(&mut self, vswitch: VSwitchId, count: u32) {
         *self.asked.entry(vswitch).or_default() += count;
     }
 
-    /// So many sets that were asked for have come, or will not come.
+    /// Records that `count` requested address sets have arrived or were refused.
     pub fn answered(&mut self, vswitch: VSwitchId, count: u32) {
         let asked = self.asked.entry(vswitch).or_default();
         *asked = asked.saturating_sub(count);
     }
 
-    /// How many more addresses of each of the families fit on the node's ENIs; without ENIs there is no limit.
+    /// Returns how many more addresses of each IP family fit on the node's ENIs, or `u32::MAX` if
+    /// the node has no limit.
     pub fn room(&self, families: Families) -> u32 {
         let capacity = self
             .node

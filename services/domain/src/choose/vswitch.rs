@@ -1,4 +1,5 @@
-//! The addresses of one vSwitch as its actor sees them: what to give out next, and where to take some back.
+//! The leader's view of one vSwitch's addresses. It chooses the next free addresses, and the
+//! pre-allocated ones to take back from nodes.
 
 mod family;
 
@@ -11,20 +12,21 @@ use family::FamilyPool;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// See the module. Built from a ledger, then kept in step with every applied change.
+/// Tracks one vSwitch's addresses on the leader. It is built from the ledger, and then updated with
+/// every applied change.
 #[derive(Clone, Debug)]
 pub struct VSwitchPool {
     vswitch: Arc<VSwitch>,
     counts: Counts,
     families: [Option<FamilyPool>; 2],
-    /// A recovery is open: nothing is given out, and nothing taken back.
+    /// The open recovery, if any. Until it closes, no addresses are assigned or taken back.
     recovery: Option<Arc<Recovery>>,
 }
 
 // === impl VSwitchPool ===
 
 impl VSwitchPool {
-    /// Of a vSwitch as the ledger has it; none if it has not.
+    /// Builds the view of a vSwitch from the ledger. Returns `None` if the vSwitch does not exist.
     pub fn new(ledger: &Ledger, id: VSwitchId) -> Option<Self> {
         let vswitch = ledger.vswitch(id)?.clone();
         let pool = |family: Family| {
@@ -46,12 +48,12 @@ impl VSwitchPool {
         })
     }
 
-    /// The vSwitch's row.
+    /// Returns the vSwitch's row.
     pub fn vswitch(&self) -> &Arc<VSwitch> {
         &self.vswitch
     }
 
-    /// Every state counted, as of the last change observed.
+    /// Returns the number of addresses in each state, as of the last observed change.
     pub fn counts(&self) -> Counts {
         match self.recovery {
             Some(_) => self.counts.quarantined(),
@@ -59,7 +61,7 @@ impl VSwitchPool {
         }
     }
 
-    /// The recovery that is open: nothing can be had, whatever there is.
+    /// Returns the open recovery, if any. Until it closes, no addresses can be assigned.
     pub fn recovery(&self) -> Option<&Recovery> {
         self.recovery.as_deref()
     }
@@ -72,7 +74,9 @@ impl VSwitchPool {
         self.families[family as usize].as_mut()
     }
 
-    /// Takes an applied change in; one of another vSwitch does nothing. A promise ends when its address is seen in use.
+    /// Updates the view with a change that the ledger has applied. Changes for other vSwitches are
+    /// ignored. An address that was set aside for a command stops being set aside when its state
+    /// changes.
     pub fn observe(&mut self, change: &Change) {
         match change {
             Change::Recovery { after, .. } => {
@@ -106,13 +110,14 @@ impl VSwitchPool {
         }
     }
 
-    /// Chooses and promises up to `count` sets with an address of each family: never-used ones first, then those
-    /// that are free longest. The order is the reverse while there is a [`Self::surplus`]. Fewer come back if there are no more.
+    /// Chooses up to `count` sets with one free address of each IP family, and sets them aside for
+    /// the caller. It prefers never-used addresses, and then those that have been free the longest.
+    /// That order is reversed while there is a [`Self::surplus`].
     pub fn take(&mut self, count: u32, families: Families) -> Vec<AddressSet> {
         self.take_within(count, families, None)
     }
 
-    /// The same, only out of `ranges` if there are any.
+    /// Like `take`, but chooses only from `ranges` if they are given.
     pub fn take_within(
         &mut self,
         count: u32,
@@ -151,13 +156,15 @@ impl VSwitchPool {
         (!set.is_empty()).then_some(set)
     }
 
-    /// The free addresses that have rested long enough to be used again or forgotten. In each family the longest free come first.
+    /// Returns the previously used addresses that have been free long enough to be reused, or to
+    /// have their rows dropped. Within each IP family, the longest free come first.
     pub fn surplus(&self) -> impl Iterator<Item = IpAddr> {
         let pools = self.families.iter().flatten();
         pools.flat_map(FamilyPool::surplus).map(address)
     }
 
-    /// Promises a specific address. False if it is not free, or promised to somebody else.
+    /// Sets a specific address aside for the caller. Returns false if it is not free, or is already
+    /// set aside.
     pub fn promise(&mut self, address: IpAddr) -> bool {
         if self.recovery.is_some() {
             return false;
@@ -166,7 +173,8 @@ impl VSwitchPool {
         pool.is_some_and(|pool| pool.promise(number(address)))
     }
 
-    /// The promises were kept by a command that took effect: [`Self::observe`] shows, or has shown, what became of them.
+    /// Stops setting these addresses aside, because the command that uses them has taken effect.
+    /// Their new state arrives through [`Self::observe`].
     pub fn settle(&mut self, addresses: &[IpAddr]) {
         for address in addresses {
             if let Some(pool) = self.family_mut(Family::counted(*address)) {
@@ -175,7 +183,8 @@ impl VSwitchPool {
         }
     }
 
-    /// The promises were not needed: the addresses can be chosen again, unless they were seen in use meanwhile.
+    /// Makes addresses available again that were set aside but not used, unless their state has
+    /// changed meanwhile.
     pub fn give_back(&mut self, addresses: &[IpAddr]) {
         for address in addresses {
             if let Some(pool) = self.family_mut(Family::counted(*address)) {
@@ -184,7 +193,7 @@ impl VSwitchPool {
         }
     }
 
-    /// Free ones that are not promised.
+    /// Returns the number of free addresses that are not set aside for a pending command.
     pub fn available(&self, family: Family) -> u128 {
         let counts = self.counts();
         let free = counts.family(family).map_or(0, |counts| counts.free);
@@ -192,8 +201,9 @@ impl VSwitchPool {
         free.saturating_sub(promised as u128)
     }
 
-    /// Warm addresses to take back, from the node that has most, then the next; at most `count` of a family, and none of
-    /// nodes that are passed over. They are not named again before they are seen elsewhere, or [`Self::keep`] is said.
+    /// Chooses up to `count` pre-allocated addresses to take back, each from the node that has the
+    /// most. It skips nodes for which `is_passed` is true. An address is not chosen again until its
+    /// state changes or [`Self::keep`] is called.
     pub fn reclaim(
         &mut self,
         count: u32,
@@ -212,7 +222,8 @@ impl VSwitchPool {
             .collect()
     }
 
-    /// The node keeps these after all: the ledger refused to take them back.
+    /// Records that these addresses stay on their node, because the ledger refused to take them
+    /// back.
     pub fn keep(&mut self, addresses: &[IpAddr]) {
         for address in addresses {
             if let Some(pool) = self.family_mut(Family::counted(*address)) {
@@ -221,17 +232,18 @@ impl VSwitchPool {
         }
     }
 
-    /// How many are warm on a node.
+    /// Returns how many addresses of this IP family are pre-allocated to the node.
     pub fn idle(&self, node: NodeId, family: Family) -> usize {
         self.family(family).map_or(0, |pool| pool.idle(node))
     }
 
-    /// When the first cooling address of a family is due, ms of ledger time.
+    /// Returns the ledger time at which the next released address of this IP family becomes
+    /// reusable.
     pub fn next_cooling_due_ms(&self, family: Family) -> Option<u64> {
         self.family(family)?.next_cooling_due_ms()
     }
 
-    /// When the first cooling address in these ranges is due, ms of ledger time.
+    /// Returns the ledger time at which the next released address in these ranges becomes reusable.
     pub fn cooling_due_within_ms(&self, ranges: &[AddressRange]) -> Option<u64> {
         let pools = self.families.iter().flatten();
         let due = pools.filter_map(|pool| pool.cooling_due_within_ms(ranges));

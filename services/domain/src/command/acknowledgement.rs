@@ -1,4 +1,4 @@
-//! Commands about acknowledged findings.
+//! Commands that acknowledge the problems that `berthctl check` reports.
 
 use crate::id::FindingId;
 use crate::row::Acknowledgement;
@@ -6,7 +6,7 @@ use crate::stored::stored;
 use std::sync::Arc;
 
 stored! {
-    /// See [`super::Command::Acknowledge`].
+    /// Acknowledges a problem that `berthctl check` reports, or replaces its acknowledgement.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Acknowledge {
         pub row: Arc<Acknowledgement> = 1,
@@ -14,7 +14,7 @@ stored! {
 }
 
 stored! {
-    /// See [`super::Command::Unacknowledge`].
+    /// Deletes an acknowledgement before it expires.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Unacknowledge {
         pub finding: FindingId = 1,

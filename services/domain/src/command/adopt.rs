@@ -1,4 +1,4 @@
-//! Takes over the ENIs of another IPAM, and the addresses that it has given to running pods.
+//! Commands that import ENIs and running pods' addresses from another IPAM system.
 
 use crate::id::*;
 use crate::row::EniKind;
@@ -7,39 +7,45 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 stored! {
-    /// See [`super::Command::Adopt`]. A repeat changes nothing.
+    /// Records the addresses that a running pod got from another IPAM system. Repeating it changes
+    /// nothing.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Adopt {
         /// The pod's interface.
         pub key: Arc<AttachmentKey> = 1,
-        /// Where the pod runs.
+        /// The node that the pod runs on.
         pub node: NodeName = 2,
-        /// With its uid, by which the facts later say that it is gone.
+        /// The pod, including its UID, which is later used to detect that Kubernetes has deleted
+        /// it.
         pub pod: PodIdentity = 3,
-        /// One for each family of their vSwitch, IPv4 first.
+        /// The pod's addresses, one for each IP family of their vSwitch, with IPv4 first.
         pub addresses: Vec<IpAddr> = 4,
-        /// The node's boot, by its agent's word. With it, the addresses are warm on one of the node's ENIs.
+        /// The node's boot ID, as reported by its agent. If it is set, the addresses must already
+        /// be pre-allocated on one of the node's ENIs.
         pub boot: Option<BootId> = 5 => late,
     }
 }
 
 stored! {
-    /// See [`super::Command::AdoptEni`] and [`super::Command::RecoverEni`].
+    /// Describes an existing ENI to record in the ledger. It is used by
+    /// [`super::Command::AdoptEni`] and [`super::Command::RecoverEni`].
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct AdoptEni {
-        /// As the cloud names it.
+        /// The cloud's ID of the ENI.
         pub id: EniId = 1,
         pub mac: MacAddress = 2,
-        /// None = it is detached, and kept for the claim that has its addresses.
+        /// The node that the ENI is attached to. If `None`, the ENI is detached, and is kept for
+        /// the claim that owns its addresses.
         pub node: Option<NodeName> = 3,
         pub vswitch: VSwitchId = 4,
         pub kind: EniKind = 5,
         pub security_groups: Vec<SecurityGroup> = 6,
-        /// The primary one first.
+        /// The ENI's addresses, with the primary address first.
         pub addresses: Vec<IpAddr> = 7,
-        /// Of a trunk member.
+        /// The VLAN ID, if the ENI is a trunk member.
         pub vlan: Option<u16> = 8,
-        /// See [`crate::row::Eni::has_own_groups`].
+        /// True if the ENI's security groups come from a PodNetworking rule or a claim, rather than
+        /// from the node pool.
         pub has_own_groups: bool = 9 => late,
     }
 }

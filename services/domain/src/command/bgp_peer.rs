@@ -1,4 +1,4 @@
-//! Changes of BGP peers.
+//! Commands that change BGP peers.
 
 use crate::id::BgpPeerName;
 use crate::row::BgpPeer;
@@ -6,17 +6,17 @@ use crate::stored::stored;
 use std::sync::Arc;
 
 stored! {
-    /// See [`super::Command::SetBgpPeer`].
+    /// Creates a BGP peer, or replaces the existing peer with the same name.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetBgpPeer {
         pub peer: Arc<BgpPeer> = 1,
-        /// Without a new password, a known peer keeps its own.
+        /// If true and `peer` has no password, an existing peer keeps its current password.
         pub keep_password: bool = 2,
     }
 }
 
 stored! {
-    /// See [`super::Command::DeleteBgpPeer`].
+    /// Deletes the BGP peer with this name.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct DeleteBgpPeer {
         pub name: BgpPeerName = 1,

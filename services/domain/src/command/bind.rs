@@ -1,4 +1,4 @@
-//! One interface of one sandbox gets its addresses.
+//! The command for a CNI ADD, which assigns addresses to one interface of a pod sandbox.
 
 use crate::event::Writer;
 use crate::id::*;
@@ -8,34 +8,38 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 stored! {
-    /// See [`Command::Bind`]. A repeat answers with what the first made, and a later call of it counts for what a DEL may
-    /// end; a newer sandbox of the same pod uid, network
-    /// and interface on the same node supersedes the older in the same command.
+    /// Assigns addresses to one interface of a pod sandbox (a CNI ADD).
+    ///
+    /// A repeated ADD returns the existing allocation, and a DEL that was invoked before the repeat
+    /// can no longer release it. An ADD for a newer sandbox releases the older one if the pod UID,
+    /// network, interface and node are the same.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Bind {
-        /// The attachment that gets the addresses.
+        /// The pod interface that gets the addresses.
         pub key: Arc<AttachmentKey> = 1,
-        /// The node that the sandbox is on.
+        /// The node that the sandbox runs on.
         pub node: NodeId = 2,
         pub boot: BootId = 3,
-        /// When the shim started, boot-time clock, ms.
+        /// The time at which the CNI plugin was invoked, in ms since the node booted.
         pub invoked_at_ms: u64 = 4,
-        /// The pod that the sandbox runs.
+        /// The pod that the sandbox belongs to.
         pub pod: PodIdentity = 5,
         pub vswitch: VSwitchId = 6,
-        /// On which ENI; none on a routed network.
+        /// The ENI that carries the addresses, or `None` on a routed network.
         pub eni: Option<EniId> = 7,
-        /// Chosen by the leader: free, or this node's idle, or the claim's. One per family the vSwitch has, IPv4 first.
+        /// The addresses that the leader chose, one for each IP family of the vSwitch, with IPv4
+        /// first. They must be free, pre-allocated to this node, or owned by the claim.
         pub addresses: Vec<IpAddr> = 8,
-        /// Static, or not.
+        /// The claim to use or create, if the addresses are static.
         pub claim: BindClaim = flat,
-        /// Digest of what the caller asked for.
+        /// A digest of the ADD's parameters, which is used to recognize a retry.
         pub parameters: [u8; 16] = 11,
-        /// The session of the agent that asks; none = the shim does by itself.
+        /// The session of the agent that sent the ADD, or `None` if the CNI plugin called the
+        /// servers directly.
         pub session: Option<SessionEpoch> = 12 => bare,
-        /// The pod's owners, if the facts at decision name them.
+        /// The pod's owners, if the operator had already reported them from Kubernetes.
         pub owners: Option<Owners> = 660 => late,
-        /// The machine that `boot` is a boot of, if its shim has said so.
+        /// The ID of the machine that `boot` refers to, if the CNI plugin sent it.
         pub machine: Option<MachineId> = 830 => (hash_machine),
     }
 }
@@ -45,68 +49,78 @@ fn hash_machine(bind: &Bind, to: &mut Writer<'_>) {
 }
 
 stored! {
-    /// Whether a bind is static.
+    /// Which claim, if any, an ADD uses or creates.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum BindClaim {
-        /// It is not. Refused as `Taken` if the pod has a claim by now.
+        /// The addresses are dynamic. Refused with `Taken` if the pod has got a claim since the
+        /// leader chose them.
         None = 0 hashed 0,
-        /// It takes this claim's addresses.
+        /// The pod gets the addresses of this existing claim.
         Existing(id: ClaimId) = 9 hashed 1,
-        /// The pod's claim follows it to the chosen addresses, which lie in another vSwitch; the old ones cool. The holder has to be gone as for any
-        /// hand-over.
+        /// The pod's claim moves to the chosen addresses, which are in another vSwitch. Its old
+        /// addresses are released, and its previous pod must be gone.
         Elsewhere(id: ClaimId) = 22 hashed 5,
-        /// It makes a claim of the chosen addresses.
+        /// Creates a claim for the chosen addresses.
         New {
             /// The name of the new claim.
             name: ClaimName = 1,
-            /// When it ends by itself.
+            /// Determines when the new claim is deleted automatically.
             policy: Policy = 2,
         } = 10 hashed 2,
-        /// It takes this slot of a claim template; the claim is made if it has ended. Refused as `Taken` if the template is not this
-        /// workload's, or the slot has other addresses by now.
+        /// The pod takes this slot of a claim template, and the slot's claim is created if it is
+        /// missing. Refused with `Taken` if the template is for another workload, or the slot now
+        /// has other addresses.
         Slot {
-            /// Which template of the pod's namespace.
+            /// The name of the claim template in the pod's namespace.
             template: TemplateName = 1,
             /// The slot's number in its template.
             number: u32 = 2,
-            /// What has made the pod, by the facts at decision.
+            /// The workload that owns the pod, according to the Kubernetes state that the leader
+            /// saw.
             workload: WorkloadName = 3,
         } = 20 hashed 3,
-        /// It takes the claim with this key in the pod's namespace, or makes it.
+        /// The pod takes the claim with this key in its namespace. The claim is created if it is
+        /// missing.
         Key {
-            /// What the pod asks for, by the facts at decision.
+            /// The key that the pod requests, according to the Kubernetes state that the leader
+            /// saw.
             key: ClaimKey = 1,
-            /// When one that is made ends by itself.
+            /// The release policy to use if the claim is created.
             policy: Policy = 2,
         } = 21 hashed 4,
-        /// It takes the claim of a virtual machine or an IPAMClaim, or makes it.
+        /// The pod takes the claim of a virtual machine or an IPAMClaim. The claim is created if it
+        /// is missing.
         Owned {
-            /// The claim that the pod may use, by the facts at decision.
+            /// The claim that the pod may use, according to the Kubernetes state that the leader
+            /// saw.
             name: ClaimName = 1,
-            /// When one that is made ends by itself.
+            /// The release policy to use if the claim is created.
             policy: Policy = 2,
         } = 220 hashed 220,
-        /// It is the target of a live migration, and gets the claim's addresses beside their holder. Refused as `Taken` if that is
-        /// another pod by now.
+        /// The pod is the target of a live migration, and shares the claim's addresses with the
+        /// source pod. Refused with `Taken` if another pod than `source` now uses the claim.
         Standby {
             /// The claim whose address the two sandboxes share.
             claim: ClaimId = 1,
-            /// The instance that migrates, by the facts at decision.
+            /// The name of the migrating virtual machine instance, according to the Kubernetes
+            /// state that the leader saw.
             vm: PodName = 2,
             instance: PodUid = 3,
-            /// Its pod that holds the claim.
+            /// The UID of the migration's source pod, which currently uses the claim.
             source: PodUid = 4,
         } = 221 hashed 221,
     }
 }
 
 stored! {
-    /// See [`super::Command::NoteOwners`]. Changes nothing if that bind has ended.
+    /// Records a pod's owners in its allocation. Changes nothing if that allocation has been
+    /// released.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct NoteOwners {
-        /// The attachment that was bound.
+        /// The pod interface that has the allocation.
         pub key: Arc<AttachmentKey> = 1,
-        /// Tells the bind from later ones of the attachment.
+        /// The allocation's generation, which distinguishes it from later allocations of the same
+        /// interface.
         pub generation: Generation = 2,
         pub owners: Owners = 3,
     }

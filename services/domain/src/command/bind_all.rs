@@ -1,14 +1,15 @@
-//! The interfaces of one pod, bound together.
+//! The command that assigns addresses to several interfaces of a pod at once.
 
 use super::Bind;
 use crate::stored::stored;
 
 stored! {
-    /// See [`super::Command::BindAll`]. All binds are of one sandbox of one pod, in one boot of one node. What can be refused to one of them is
-    /// refused to all, as [`crate::outcome::Refusal::NotAll`]. Without a request id: as with other ADDs, the attachments tell a repeat.
+    /// Assigns addresses to several interfaces of one sandbox. If one is refused, all are refused
+    /// with [`crate::outcome::Refusal::NotAll`]. It must not have a request ID, because retries are
+    /// recognized by their interfaces, as with any ADD.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BindAll {
-        /// In this order; each finds what the ones before it have left.
+        /// The binds, which are applied in order. Each sees the result of the previous ones.
         pub binds: Vec<Bind> = 1,
     }
 }

@@ -1,4 +1,4 @@
-//! Commands about claims beside making and ending one.
+//! Commands that change existing claims, and commands for claim templates.
 
 use crate::id::{ClaimId, ClaimName, ClaimTemplateName, Generation, VSwitchId, WorkloadName};
 use crate::row::{ClaimTemplate, Policy};
@@ -6,21 +6,26 @@ use crate::stored::stored;
 use std::net::IpAddr;
 
 stored! {
-    /// See [`super::Command::SetClaimTemplate`]. Each slot that has no claim gets one. Fewer slots end those with the highest numbers, which
-    /// is refused while one of them has a holder.
+    /// Creates or updates a claim template, and creates a claim for each slot that has none.
+    /// Reducing the number of slots deletes those with the highest numbers, and is refused while a
+    /// pod uses one of them.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetClaimTemplate {
-        /// As it is to be. A known one keeps its vSwitch, and its workload while a slot has a holder.
+        /// The template's new settings. The vSwitch of an existing template cannot change. Its
+        /// workload can change only while no slot is in use.
         pub template: ClaimTemplate = 1,
-        /// Chosen by the leader, for the [open slots](crate::apply::open_slots) in their order: one per family each, IPv4 first.
+        /// The addresses that the leader chose for the [slots that need
+        /// them](crate::apply::open_slots), in slot order. Each slot gets one for each IP family,
+        /// with IPv4 first.
         pub addresses: Vec<IpAddr> = 2 => unhashed,
-        /// The binds of the workload's running pods whose dynamic addresses are among these.
+        /// The generations of the running pods' allocations whose dynamic addresses are in
+        /// `addresses`, and become slots.
         pub adopted: Vec<Generation> = 640 => unhashed,
     }
 }
 
 stored! {
-    /// See [`super::Command::DeleteClaimTemplate`]. Refused while a slot has a holder.
+    /// Deletes a claim template and the claims of its slots. Refused while a pod uses one of them.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct DeleteClaimTemplate {
         /// The template to delete.
@@ -29,79 +34,92 @@ stored! {
 }
 
 stored! {
-    /// See [`super::Command::ExtendClaim`]. It never ends earlier by it, unless by another policy.
+    /// Changes a claim's release policy, or extends its TTL. Only a new policy can make the claim
+    /// expire earlier.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct ExtendClaim {
         /// The claim to extend.
         pub claim: ClaimId = 1,
-        /// From now on; none = as it is. A slot has its template's.
+        /// The new release policy, or `None` to keep the current one. It cannot be set for a slot,
+        /// which has its template's policy.
         pub policy: Option<Policy> = 2,
-        /// Of one with a TTL and without a holder: it lasts so long from now, ms of ledger time, at least.
+        /// Keeps the claim for at least this many ms from now. Allowed only for a claim that has a
+        /// TTL and is not in use.
         pub for_ms: Option<u64> = 3,
     }
 }
 
 stored! {
-    /// See [`super::Command::TransferClaim`]. Neither from nor to a slot.
+    /// Transfers a claim to another owner by renaming it. Neither the old nor the new name may be a
+    /// slot of a claim template.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct TransferClaim {
         /// The claim to transfer.
         pub claim: ClaimId = 1,
-        /// Whose it is to be; who has a claim gets no other.
+        /// The claim's new name. No existing claim may have this name.
         pub to: ClaimName = 2,
-        /// An audited word that the holder is gone; without it refused while there is one.
+        /// Confirms that the pod that uses the claim is gone. Without this, a claim that is in use
+        /// cannot be transferred.
         pub override_holder: bool = 3,
     }
 }
 
 stored! {
-    /// See [`super::Command::MoveClaim`]. Refused while it has a holder, and of a slot.
+    /// Gives a claim new addresses from another vSwitch. Refused while a pod uses the claim, and
+    /// for a slot of a claim template.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct MoveClaim {
         /// The claim to move.
         pub claim: ClaimId = 1,
-        /// Where its new addresses lie.
+        /// The vSwitch that the new addresses belong to.
         pub vswitch: VSwitchId = 2,
-        /// Free ones, one per family, IPv4 first. The old ones cool.
+        /// The new addresses, which must be free: one for each IP family, with IPv4 first. The old
+        /// addresses are released.
         pub addresses: Vec<IpAddr> = 3 => unhashed,
     }
 }
 
 stored! {
-    /// See [`super::Command::SwitchSandbox`]. Changes nothing unless that bind is the claim's standby.
+    /// Binds a claim's addresses to the other sandbox of a live migration. Changes nothing unless
+    /// `to` is the currently inactive sandbox, so it is safe to repeat.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct SwitchSandbox {
         /// The claim that has the two sandboxes.
         pub claim: ClaimId = 1,
-        /// The bind of the sandbox in which the guest runs now.
+        /// The generation of the allocation in whose sandbox the guest now runs.
         pub to: Generation = 2,
     }
 }
 
 stored! {
-    /// See [`super::Command::NoteClaim`]. Changes nothing if the claim is gone or transferred, or knows better by now.
+    /// Updates a claim with information that the leader has found. Changes nothing if the claim was
+    /// deleted or transferred, or if the information is outdated.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct NoteClaim {
         /// The claim that the note is about.
         pub claim: ClaimId = 1,
-        /// Its name when the leader looked.
+        /// The claim's name when the leader read it, which is used to detect a transfer.
         pub name: ClaimName = 2,
-        /// What the leader has found out.
+        /// The information that the leader has found.
         pub note: ClaimNote = 3,
     }
 }
 
 stored! {
-    /// A part of a claim's [`crate::row::LifeCycle`] that the ledger cannot see by itself.
+    /// Information about a claim's [`crate::row::LifeCycle`] that the ledger cannot derive from its
+    /// own rows.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum ClaimNote {
-        /// From the history of a claim that is older than cluster version 8.
+        /// Whether a pod has ever used the claim. The leader reads this from the history for claims
+        /// from before cluster version 8.
         HadHolder(had_holder: bool = 1) = 1 hashed 1,
-        /// From facts: its pod's owner, which gives every pod a new name.
+        /// The workload that owns the claim's pod, and that gives each of its pods a new name.
         RenamingWorkload(workload: WorkloadName = 1) = 2 hashed 2,
-        /// From facts, in place of an assumed one.
+        /// The release policy that the pod requests in Kubernetes. It replaces a default that a
+        /// recovery assumed.
         Policy(policy: Policy = 1) = 3 hashed 3,
-        /// From facts: a Kubernetes object ends the claim, unless it was bound after this generation. Its holder keeps the addresses as dynamic ones.
+        /// Deletes the claim because a Kubernetes object replaces it, unless the claim's generation
+        /// has changed. A pod that uses the claim keeps the addresses as dynamic ones.
         GivesWay(generation: Generation = 1) = 620 hashed 62,
     }
 }

@@ -1,30 +1,34 @@
-//! What the leader has found or done in the cloud outside a job, and the return of all ENIs.
+//! The command that records information about the cloud which needs no cloud job, or requests the
+//! return of all ENIs.
 
 use crate::id::{EniNumber, NodeId, SecurityGroup};
 use crate::row::Room;
 use crate::stored::stored;
 
 stored! {
-    /// See [`super::Command::NoteCloud`]. Takes no revision if it changes nothing.
+    /// Records information about the cloud. It uses up no revision if it changes nothing.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum NoteCloud {
-        /// Gives the ledger its [`crate::row::Cluster::uid`], unless it has one.
+        /// Generates the ledger's [`crate::row::Cluster::uid`] for ENI tags, unless it already has
+        /// one.
         Identify = 1 hashed 0,
-        /// Sets [`crate::row::Node::usable`].
+        /// Records a node's reduced ENI capacity in [`crate::row::Node::usable`].
         Usable {
             node: NodeId = 1,
             room: Option<Room> = 2,
         } = 2 hashed 1,
-        /// The ENI has these security groups now.
+        /// Records an ENI's new security groups.
         Groups {
             eni: EniNumber = 1,
             security_groups: Vec<SecurityGroup> = 2,
         } = 3 hashed 2,
-        /// Sets [`crate::row::Cluster::is_released`]. Refused while a pod uses an ENI.
+        /// Requests that all ENIs are returned to the cloud, by setting
+        /// [`crate::row::Cluster::is_released`]. Refused while a pod uses an ENI.
         Release = 4 hashed 3,
-        /// Clears it.
+        /// Undoes `Release`, so that ENIs can be created again.
         Resume = 5 hashed 4,
-        /// Opens the [`crate::ledger::CloudGate`] of the last recovery.
+        /// Allows the recovered ledger to change all its ENIs again, by opening the
+        /// [`crate::ledger::CloudGate`].
         TakeOver = 6 hashed 5,
     }
 }

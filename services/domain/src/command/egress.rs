@@ -1,11 +1,12 @@
-//! The command that changes an egress claim.
+//! The command that changes an egress claim, which is an address that pods share for outgoing
+//! connections.
 
 use crate::id::{ClaimId, NodeId, Revision, SessionEpoch};
 use crate::row::{EgressSpec, PortRange};
 use crate::stored::stored;
 
 stored! {
-    /// See [`super::Command::SetEgress`]. The leader repeats its proposals, so one that comes too late changes nothing.
+    /// Changes an egress claim. The leader may repeat a proposal, so an outdated one has no effect.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetEgress {
         pub claim: ClaimId = 1,
@@ -14,26 +15,30 @@ stored! {
 }
 
 stored! {
-    /// One step in the life of an egress claim.
+    /// One change to an egress claim.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum EgressChange {
-        /// The claim gets this spec, and stays if it was ending.
+        /// Sets the claim's settings, and cancels its deletion if that is pending.
         Configure(spec: EgressSpec = 1) = 1 hashed 1,
-        /// The node gets a block, which the ledger chooses.
+        /// Grants the node a block of source ports, which the ledger chooses.
         Grant(node: NodeId = 1) = 2 hashed 2,
-        /// The node must stop using its block.
+        /// Requires the node to stop using its block of source ports.
         Revoke(node: NodeId = 1) = 3 hashed 3,
-        /// These nodes are the announcers. Those that were already keep their order, ahead of the new ones.
+        /// Sets the nodes that announce the address. Existing announcers keep their order, and new
+        /// ones are added after them.
         Announce(nodes: Vec<NodeId> = 1) = 4 hashed 4,
-        /// The node's agent has given up all that was taken from it until the revision `seen`.
+        /// The node's agent confirms that it has stopped using all ports and roles that were
+        /// revoked up to the revision `seen`.
         Confirm {
             node: NodeId = 1,
             session: SessionEpoch = 2,
             seen: Revision = 3,
         } = 5 hashed 5,
-        /// The node is removed, or an administrator says that it is off. It loses its block and its role.
+        /// The node was removed, or an administrator has confirmed that it is off. It loses its
+        /// port block and its role as announcer.
         NodeDead(node: NodeId = 1) = 6 hashed 6,
-        /// A node that owes a recovery its report has this block, whatever the ledger says.
+        /// After a recovery, the node reports that it has this port block. The report overrides the
+        /// ledger if the recovery is still waiting for that node.
         Reported {
             node: NodeId = 1,
             ports: PortRange = 2,

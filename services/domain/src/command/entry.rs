@@ -1,4 +1,4 @@
-//! One raft entry: the leader's header and up to 512 proposals.
+//! The contents of one Raft log entry: a header from the leader, and up to 512 proposed commands.
 
 use super::Command;
 use crate::event::Writer;
@@ -7,60 +7,63 @@ use crate::stored::{Error, Field, Input, Message, Output, stored};
 use crate::version::{BASE, ClusterVersion, applies};
 
 stored! {
-    /// What the leader stamps on an entry. The ledger never looks at a clock of its own.
+    /// The timestamps that the leader puts on a log entry. The ledger never reads a clock itself.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Header {
-        /// Drives every expiry, ms. The ledger takes the larger of this and its own.
+        /// The time in ms that drives every expiry. The ledger ignores a value that is below its
+        /// current time.
         pub ledger_time_ms: u64 = 1,
-        /// Only shown, ms since 1970. The ledger takes the larger of this and its own.
+        /// The wall-clock time in ms since 1970, mainly for display. The ledger ignores small steps
+        /// backwards.
         pub wall_time_ms: u64 = 2,
     }
 }
 
 stored! {
-    /// One command with who asked for it and why. Applied all-or-nothing.
+    /// One command, with its caller and the reason for it. It is applied atomically.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Proposal {
-        /// The caller, as the history will name it.
+        /// The caller's identity, which the history records.
         pub principal: Principal = 1,
-        /// The caller's id of this request; empty = none. ADD and DEL need none.
+        /// The caller's ID for this request, or empty if it has none. ADD and DEL need no ID.
         pub request_id: RequestId = 2,
         pub trace_id: Option<[u8; 16]> = 3,
-        /// Why, in the caller's words.
+        /// The reason that the caller gave.
         pub reason: Reason = 4,
-        /// The facts it was decided on.
+        /// The version of the operator's Kubernetes state on which the leader based this command.
         pub facts: Option<FactsVersion> = (among 5),
         pub command: Command = flat,
     }
 }
 
-/// Which facts a decision saw.
+/// Identifies a version of the Kubernetes state that the operator reports to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FactsVersion {
-    /// The source's epoch.
+    /// The epoch of the operator's stream of reports.
     pub epoch: u64,
-    /// The last version seen of it.
+    /// The last version that the leader had received within that epoch.
     pub version: u64,
 }
 
-/// One raft entry.
+/// The contents of one Raft log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Stamped by the leader.
+    /// The timestamps that the leader set.
     pub header: Header,
-    /// The leader's process; with `batch` it names this entry for ever.
+    /// A unique ID of the leader's process. Together with `batch`, it identifies this entry
+    /// permanently.
     pub leader_boot: [u8; 16],
-    /// The leader's counter.
+    /// The entry's sequence number within that leader process.
     pub batch: u64,
-    /// Applied in order, each all-or-nothing.
+    /// The commands, which are applied in order. Each is applied atomically.
     pub proposals: Vec<Proposal>,
-    /// The cluster version that it was written at.
+    /// The cluster version at which the entry was written.
     pub version: ClusterVersion,
 }
 
 // === impl FactsVersion ===
 
-/// Two numbers; both 0 = none.
+/// Stored as two consecutive number fields. If both are 0, the value is `None`.
 impl Field for Option<FactsVersion> {
     fn write(&self, number: u32, to: &mut Output) {
         if let Some(facts) = self {
@@ -81,22 +84,23 @@ impl Field for Option<FactsVersion> {
     }
 }
 
-/// As raft carries it.
+/// Encodes an entry for the Raft log.
 pub fn encode_entry(entry: &Entry) -> Vec<u8> {
     let mut to = Output::default();
     entry.header.write_fields(&mut to);
     to.field(3, &entry.leader_boot);
     to.field(4, &entry.batch);
     to.field(5, &entry.proposals);
-    // The first release wrote none, and its bytes stay what they were.
+    // Omit version 1, because the first release wrote no version field and its bytes must not
+    // change.
     if entry.version != BASE {
         to.field(6, &entry.version);
     }
     to.into_bytes()
 }
 
-/// From what raft carried. A version that this program does not apply, a command that it does not know, and a field that it
-/// does not know are errors: the replica must stop before it applies any of the entry.
+/// Decodes an entry from the Raft log. An unsupported version, command or field is an error,
+/// because the replica must stop rather than apply only a part of the entry.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, Error> {
     Input::whole(bytes, "an entry", |from| {
         let version: ClusterVersion = from.field(6)?;
@@ -107,7 +111,8 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, Error> {
             batch: from.field(4)?,
             proposals: from.field(5).map_err(of_a_command)?,
         };
-        // A known command of a version that this program does not apply is as good as unknown.
+        // Also reject a known command if it needs a cluster version that this release does not
+        // support.
         for Proposal { command, .. } in &entry.proposals {
             applied(command.since().max(command.written_at(BASE)))?;
         }
@@ -125,7 +130,8 @@ fn applied(version: ClusterVersion) -> Result<ClusterVersion, Error> {
     }
 }
 
-/// A proposal without a command that is known has one that is not.
+/// Converts the error for a proposal without a known command into `UnknownCommand`, because it must
+/// contain a command from a newer release.
 fn of_a_command(error: Error) -> Error {
     match error {
         Error::Missing(what) | Error::UnknownFields { what, .. } if what == Command::WHAT => {

@@ -1,29 +1,30 @@
-//! Commands about callers' identities.
+//! Commands that revoke identities and record the nodes' certificates.
 
 use crate::id::{NodeId, Principal, SerialNumber};
 use crate::row::Certificate;
 use crate::stored::stored;
 
 stored! {
-    /// See [`super::Command::SetRevoked`]. Refused for the whole identity of a member, whose vote may be needed to take it back.
+    /// Revokes an identity or one of its certificates, or undoes that. A current member's whole
+    /// identity cannot be revoked, because its vote might be needed to undo the revocation.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetRevoked {
         /// The identity whose revocation changes, such as `admin/bob`.
         pub identity: Principal = 1,
-        /// Empty = the identity itself.
+        /// The serial number of the certificate. If it is empty, the whole identity is affected.
         pub serial: SerialNumber = 2,
-        /// False takes it back.
+        /// True to revoke, and false to undo a revocation.
         pub revoked: bool = 3,
     }
 }
 
 stored! {
-    /// See [`super::Command::SetNodeCertificate`].
+    /// Records which certificate a node uses, so that it can be revoked when the node is removed.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetNodeCertificate {
         /// The node whose agent uses the certificate.
         pub node: NodeId = 1,
-        /// None = the node's removal revokes nothing.
+        /// The node's certificate. If `None`, removing the node revokes nothing.
         pub certificate: Option<Certificate> = 2,
     }
 }

@@ -1,4 +1,5 @@
-//! What an import brings, all or none: a spreadsheet's subnets, reservations and claims, or a node with its ENIs and pods.
+//! The command for an atomic import. It imports either subnets, reservations and claims from a
+//! spreadsheet, or a node with its ENIs and pods.
 
 use super::{
     Adopt, AdoptEni, Command, CreateClaim, CreateVSwitch, Note, NoteForeign, NoteVSwitch, Reclaim,
@@ -9,52 +10,53 @@ use crate::id::{ClaimName, Description};
 use crate::stored::{self, stored};
 
 stored! {
-    /// See [`Command::Import`]. The refusal of one step is that of all.
+    /// Applies several steps atomically. If one step is refused, the whole import is refused.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Import {
-        /// In this order; each finds what the ones before it have left.
+        /// The steps, which are applied in order. Each sees the result of the previous ones.
         pub steps: Vec<ImportStep> = 1,
     }
 }
 
 stored! {
-    /// The commands that an import may have.
+    /// The commands that an import can contain.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum ImportStep {
-        /// A new subnet.
+        /// Creates a vSwitch.
         CreateVSwitch(command: CreateVSwitch) = 1 hashed 1,
-        /// Its tags, description or reservations.
+        /// Sets a vSwitch's tags, description or reservations.
         Note(command: NoteVSwitch) = 2 hashed 2,
-        /// Frees warm addresses that the next claim names.
+        /// Frees pre-allocated addresses that the next claim needs.
         Reclaim(command: Reclaim) = 3 hashed 3,
-        /// A new claim, in the vSwitch that has its addresses: the id of a new vSwitch is not known ahead.
+        /// Creates a claim. Its vSwitch is looked up by address, because the ID of a newly imported
+        /// vSwitch is not known in advance.
         CreateClaim(command: CreateClaim) = 4 hashed 4,
         /// Sets a claim's description.
         DescribeClaim(command: DescribeClaim) = 5 hashed 5,
-        /// The node of the ENIs that follow.
+        /// Registers the node that the following ENIs are attached to.
         RegisterNode(command: RegisterNode) = 6 hashed 6,
-        /// Frees the next ENI's addresses, which Berth has avoided so far.
+        /// Frees the next ENI's addresses, which were marked as used outside Berth until now.
         NoteForeign(command: NoteForeign) = 7 hashed 7,
-        /// An ENI with all its addresses.
+        /// Records an existing ENI with all its addresses.
         AdoptEni(command: AdoptEni) = 8 hashed 8,
-        /// A pod on such an ENI.
+        /// Records a running pod whose addresses are on an imported ENI.
         Adopt(command: Adopt) = 9 hashed 9,
     }
 }
 
 stored! {
-    /// See [`Command::DescribeClaim`].
+    /// Sets or removes a claim's description.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct DescribeClaim {
         /// The claim to describe.
         pub name: ClaimName = 1,
-        /// None removes it.
+        /// The new description, or `None` to remove it.
         pub description: Option<Description> = 2,
     }
 }
 
 impl Import {
-    /// How much of a log entry it takes.
+    /// Returns the import's encoded size in a log entry.
     pub fn size_bytes(&self) -> usize {
         stored::to_bytes(self).len()
     }
@@ -92,7 +94,8 @@ impl ImportStep {
         }
     }
 
-    /// The command that it stands for in this ledger.
+    /// Converts the step into a command. For a claim, this looks up the vSwitch that contains its
+    /// first address.
     pub fn command(self, ledger: &Ledger) -> Command {
         match self {
             Self::CreateVSwitch(command) => Command::CreateVSwitch(command),

@@ -1,4 +1,5 @@
-//! Which warm addresses a node without ENIs has too many of, or has where its pods take none from.
+//! Finds the warm (pre-allocated) addresses that a node without ENIs should return. They exceed its
+//! target, or belong to a vSwitch that its pods no longer use.
 
 use super::NodeStock;
 use crate::address::{Family, address};
@@ -10,7 +11,8 @@ use std::net::IpAddr;
 // === impl NodeStock ===
 
 impl NodeStock {
-    /// Of which vSwitch most of what is warm is, lent addresses included.
+    /// Returns the vSwitch from which the node has the most warm addresses, including those lent to
+    /// its agent.
     pub fn stocked(&self) -> Option<VSwitchId> {
         let mut counts: BTreeMap<VSwitchId, usize> = BTreeMap::new();
         for ((vswitch, ..), numbers) in &self.warm {
@@ -23,8 +25,9 @@ impl NodeStock {
         most.map(|(vswitch, _)| vswitch)
     }
 
-    /// Promised to the caller, who frees them: what is above the warm target, and everything that is not of `home`. As many as one command takes, of
-    /// one vSwitch.
+    /// Sets aside surplus warm addresses and returns them, so that the caller can free them. These
+    /// are the addresses above the node's target, and all that are not from the vSwitch `home`. The
+    /// result is from one vSwitch, and fits into one command.
     pub fn take_surplus(&mut self, home: Option<VSwitchId>) -> Option<(VSwitchId, Vec<IpAddr>)> {
         if self.recovering {
             return None;

@@ -1,4 +1,5 @@
-//! One family of a vSwitch. Choosing costs the same on an empty and on a full subnet.
+//! Chooses free addresses of one IP family in a vSwitch. A choice costs the same in an empty and in
+//! a full subnet.
 
 use crate::address::{AddressRange, address, number};
 use crate::id::{NodeId, Revision};
@@ -7,31 +8,39 @@ use crate::row::{AddressState, VSwitch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// So many free addresses rest before one is used again, and one more for each address in use. Each has a row in the ledger.
+/// The minimum number of previously used addresses that stay free before one is reused, while
+/// never-used addresses remain. One more is added for each address in use. The number is limited
+/// because each such address needs a row in the ledger.
 const RESTING_MIN: usize = 1_000;
 
-/// Free addresses in the order in which they are given out, and who has the others.
+/// The free addresses of one IP family in the order of assignment, and the nodes that have
+/// pre-allocated ones.
 #[derive(Clone, Debug)]
 pub(super) struct FamilyPool {
     vswitch: Arc<VSwitch>,
-    /// No address from here on was chosen; none = the subnet was walked through.
+    /// The next address in the sequential scan for never-used addresses. `None` or a value above
+    /// `last` means that the scan is finished.
     next: Option<u128>,
     last: u128,
-    /// At or after `next`, and known all the same: somebody asked for them.
+    /// The addresses at or after `next` that the scan must skip, because they have already been
+    /// used or requested.
     ahead: BTreeSet<u128>,
-    /// Before `next`, and never used after all.
+    /// The addresses before `next` that are free and have no row, for example because they were
+    /// chosen but not used.
     unused: BTreeSet<u128>,
-    /// Used and free again, oldest first.
+    /// The addresses that were used and are free again, ordered by the revision at which they
+    /// became free.
     freed: BTreeSet<(Revision, u128)>,
-    /// The same by address.
+    /// Maps each address in `freed` to the revision at which it became free.
     freed_since: BTreeMap<u128, Revision>,
-    /// Chosen for somebody, not yet seen in use. Since when it was free; none = never used.
+    /// The addresses that are set aside for a pending command. The value is the revision since
+    /// which the address was free, or `None` if it was never used.
     promised: BTreeMap<u128, Option<Revision>>,
-    /// Warm, and not on the way back.
+    /// The pre-allocated addresses of each node, except those that are being taken back.
     idle: BTreeMap<NodeId, BTreeSet<u128>>,
-    /// Nodes by how many they have in `idle`.
+    /// The nodes, ordered by how many addresses they have in `idle`.
     richest: BTreeSet<(usize, NodeId)>,
-    /// Warm ones on the way back, and from which node.
+    /// Maps each pre-allocated address that is being taken back to its node.
     leaving: BTreeMap<u128, NodeId>,
     cooling: BTreeSet<(u64, u128)>,
     /// The number of addresses that pods and claims have.
@@ -45,7 +54,7 @@ fn is_within(ranges: &[AddressRange], number: u128) -> bool {
 // === impl FamilyPool ===
 
 impl FamilyPool {
-    /// Of a subnet nobody has used.
+    /// Creates the pool for a subnet in which no address has been used.
     pub(super) fn new((first, last): (u128, u128), vswitch: &Arc<VSwitch>) -> Self {
         Self {
             vswitch: vswitch.clone(),
@@ -76,14 +85,15 @@ impl FamilyPool {
         self.cooling.first().map(|(until_ms, _)| *until_ms)
     }
 
-    /// The free addresses beyond those that rest before their next use, the longest free first.
+    /// Returns the previously used free addresses beyond the number that must wait before reuse,
+    /// longest free first.
     pub(super) fn surplus(&self) -> impl Iterator<Item = u128> {
         let resting = RESTING_MIN + self.in_use;
         let count = self.freed.len().saturating_sub(resting);
         self.freed.iter().take(count).map(|(_, number)| *number)
     }
 
-    /// The next one, promised.
+    /// Chooses the next free address, and sets it aside for the caller.
     pub(super) fn take(&mut self) -> Option<u128> {
         if self.surplus().next().is_none()
             && let Some(number) = self.unused.pop_first().or_else(|| self.step())
@@ -97,7 +107,7 @@ impl FamilyPool {
         Some(number)
     }
 
-    /// The same, out of these ranges; those of the other family are passed over.
+    /// Like `take`, but chooses only from these ranges. Ranges of the other IP family are ignored.
     pub(super) fn take_within(&mut self, ranges: &[AddressRange]) -> Option<u128> {
         let mut own = ranges.iter().filter(|range| self.has(range));
         let is_wanted = |number: &u128| is_within(ranges, *number);
@@ -114,7 +124,8 @@ impl FamilyPool {
         range.first.is_ipv4() == address(self.last).is_ipv4()
     }
 
-    /// The lowest of a range. Its cost grows with the part of the range that was ever used.
+    /// Returns the lowest never-used address in the range. The cost grows with the number of
+    /// addresses in the range that were ever used.
     fn never_used(&self, range: &AddressRange) -> Option<u128> {
         let (first, last) = (number(range.first), number(range.last));
         if let Some(unused) = self.unused.range(first..=last).next() {
@@ -137,7 +148,8 @@ impl FamilyPool {
         first.map(|(until_ms, _)| *until_ms)
     }
 
-    /// The next address that was never used, walking on. Excluded ranges are passed in one step.
+    /// Advances the sequential scan, and returns the next never-used address. It skips an excluded
+    /// range in one step.
     fn step(&mut self) -> Option<u128> {
         while let Some(at) = self.next.filter(|at| *at <= self.last) {
             if let Some(end) = self.excluded_until(at) {
@@ -152,7 +164,7 @@ impl FamilyPool {
         None
     }
 
-    /// The end of the excluded range in which the address is.
+    /// If the address is in an excluded range, returns the last address of that range.
     fn excluded_until(&self, at: u128) -> Option<u128> {
         let excluded = &self.vswitch.excluded;
         let after = excluded.partition_point(|range| number(range.first) <= at);
@@ -160,7 +172,8 @@ impl FamilyPool {
         Some(number(range.last)).filter(|last| *last >= at)
     }
 
-    /// A specific one.
+    /// Sets a specific address aside for the caller. Returns false if it is not free, or is already
+    /// set aside.
     pub(super) fn promise(&mut self, number: u128) -> bool {
         if self.promised.contains_key(&number) || self.vswitch.excludes(address(number)) {
             return false;
@@ -210,7 +223,7 @@ impl FamilyPool {
         }
     }
 
-    /// An address goes from one state to another.
+    /// Updates the pool after an address has changed from the state `before` to `after`.
     pub(super) fn pass(
         &mut self,
         number: u128,
@@ -239,7 +252,7 @@ impl FamilyPool {
             }
             _ => {}
         }
-        // Whatever was promised of the state before is void now.
+        // The address's state has changed, so it is no longer set aside for a pending command.
         self.promised.remove(&number);
         match after {
             None => self.put_unused(number),
@@ -274,7 +287,7 @@ impl FamilyPool {
         self.rank(node, before);
     }
 
-    /// The ledger refused to take it back.
+    /// Puts a pre-allocated address back on its node, because the ledger refused to take it back.
     pub(super) fn keep(&mut self, number: u128) {
         if let Some(node) = self.leaving.remove(&number) {
             self.come(node, number);
@@ -289,7 +302,8 @@ impl FamilyPool {
         }
     }
 
-    /// So many idle ones, each time from the node that has most and is not passed over.
+    /// Chooses up to `count` pre-allocated addresses to take back, each from the node that has the
+    /// most. It skips nodes for which `is_passed` is true.
     pub(super) fn reclaim(
         &mut self,
         count: usize,
