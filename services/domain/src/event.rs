@@ -1,4 +1,5 @@
-//! The event group: one for every command that changed something, from the first commit on, so that a replay of all gives the state.
+//! The events in the history. Each command that changes something produces an event group, and
+//! replaying all groups reproduces the ledger.
 
 mod canonical;
 
@@ -9,37 +10,41 @@ use crate::row::Change;
 use crate::stored::{self, stored};
 use std::sync::Arc;
 
-/// The hash of the whole history up to a revision: h(r) = BLAKE3(h(r-1) ‖ canonical bytes of group r).
+/// The hash of the whole history up to a revision. It is the BLAKE3 hash of the previous revision's
+/// hash, followed by the canonical bytes of this revision's event group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Chain(pub [u8; 32]);
 
 stored! {
-    /// What one command changed, who asked for it, and why.
+    /// One entry in the history: the changes that a command made, its caller, and the reason.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct EventGroup {
-        /// Gap-free from 1.
+        /// The revision that the command created. Revisions count up from 1, and only a recovery
+        /// skips some.
         pub revision: Revision = 1,
-        /// ms; drives every expiry.
+        /// The ledger time of the command, in ms. This clock drives every expiry.
         pub ledger_time_ms: u64 = 2,
-        /// ms since 1970; only shown.
+        /// The wall-clock time of the command, in ms since 1970.
         pub wall_time_ms: u64 = 3,
         /// The caller that proposed the command.
         pub principal: Principal = 4,
-        /// The caller's id of the request; empty = none.
+        /// The caller's ID for the request, or empty if it had none.
         pub request_id: RequestId = 5,
         pub trace_id: Option<[u8; 16]> = 6,
-        /// The command's name: "bind".
+        /// The command's name, such as "bind".
         pub cause: &'static str = 7,
-        /// Why, in the caller's words.
+        /// The reason that the caller gave.
         pub reason: Reason = 8,
-        /// Rows, before and after, in the order they were installed.
+        /// The changed rows with their old and new values, in the order in which they were
+        /// installed.
         pub changes: Vec<Change> = 9,
-        /// The chain up to and with this group.
+        /// The hash of the history up to and including this group.
         pub chain: Chain = 10 => unhashed,
     }
 }
 
-/// As the history holds it: without passwords. They are not hashed, so the chain still holds.
+/// Encodes an event group for the history, with BGP passwords removed. Passwords are not hashed, so
+/// the hash chain stays valid.
 pub fn encode_group(group: &EventGroup) -> Vec<u8> {
     if !group
         .changes
@@ -60,7 +65,7 @@ pub fn encode_group(group: &EventGroup) -> Vec<u8> {
     stored::to_bytes(&group)
 }
 
-/// From what the history held.
+/// Decodes an event group from the history.
 pub fn decode_group(bytes: &[u8]) -> Result<EventGroup, stored::Error> {
     stored::from_bytes(bytes, "an event group")
 }
@@ -68,7 +73,8 @@ pub fn decode_group(bytes: &[u8]) -> Result<EventGroup, stored::Error> {
 // === impl EventGroup ===
 
 impl EventGroup {
-    /// Whether it comes next after a revision. Only a recovery skips some, and says after which.
+    /// Returns true if this group directly follows the revision `before`. A recovery skips
+    /// revisions, but records which one it follows.
     pub fn follows(&self, before: Revision) -> bool {
         match self.skipped_after() {
             Some(follows) => follows == before && self.revision > before,
@@ -76,7 +82,8 @@ impl EventGroup {
         }
     }
 
-    /// The last revision before those that this group skips; none = it skips none.
+    /// If this group begins a recovery, which skips revisions, returns the last revision before the
+    /// gap.
     pub fn skipped_after(&self) -> Option<Revision> {
         self.changes.iter().find_map(|change| match change {
             Change::Recovery {
@@ -87,7 +94,8 @@ impl EventGroup {
     }
 }
 
-/// The chain after a group: BLAKE3 of the chain before it, then its canonical bytes. `scratch` is used and left dirty.
+/// Computes the history's hash after `group`, from the previous hash and the group's canonical
+/// bytes. `scratch` is a reusable buffer, and is overwritten.
 pub(crate) fn chained(before: &Chain, group: &EventGroup, scratch: &mut Vec<u8>) -> Chain {
     scratch.clear();
     scratch.extend_from_slice(&before.0);

@@ -1,7 +1,9 @@
-//! The rules that always hold, each a pure predicate with its id: A is for addresses, E for ENIs, H for the history.
+//! The ledger's invariants. Each is a pure check with an ID: A for addresses, E for ENIs, and H for
+//! the history.
 //!
-//! They look at the whole ledger and recount everything: for tests, the simulator and an administrator's check, not for
-//! the path of a request. A rule that speaks of time or of two states takes what it compares as an argument.
+//! The checks scan the whole ledger, so they are for tests, the simulator and `berthctl check`, and
+//! not for the request path. An invariant about time or about two states takes what it compares as
+//! arguments.
 
 mod accounting;
 mod claims;
@@ -30,29 +32,31 @@ pub use traces::{cooled_down, released_its_own, released_once, steps_allowed};
 use crate::ledger::Ledger;
 use std::fmt;
 
-/// A rule that does not hold: a defect of this program or a damaged state, never a caller's fault.
+/// A violated invariant. It indicates a bug or damaged data, and is never a caller's fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which rule: "A1".
+    /// The invariant's ID, such as "A1".
     pub id: &'static str,
-    /// What is wrong, with names.
+    /// A description of the violation that names the affected objects.
     pub what: String,
 }
 
-/// A rule about one state of the ledger.
+/// An invariant that can be checked on a single state of the ledger.
 #[derive(Clone, Copy, Debug)]
 pub struct Invariant {
-    /// Its id in the catalogue.
+    /// The invariant's ID, such as "A1".
     pub id: &'static str,
-    /// What it promises, in one sentence.
+    /// A sentence that states what the invariant guarantees.
     pub promise: &'static str,
-    /// Whether it holds.
+    /// Checks the invariant, and returns the first violation.
     pub check: fn(&Ledger) -> Result<(), Violation>,
 }
 
-/// Every rule about one state. Those about steps between states are [`nothing_given_out`] (A2), [`steps_allowed`] and
-/// [`given_to_its_own`] (A3), [`released_once`] (A6),
-/// [`released_its_own`] (A7), [`handed_over`] (A10), [`cooled_down`] (A11), [`same_apply`] (A18), [`chain_follows`] (H1, H3), [`replays`] (H2).
+/// All invariants that can be checked on a single state. The invariants about changes between
+/// states are separate functions: [`nothing_given_out`] (A2), [`steps_allowed`] and
+/// [`given_to_its_own`] (A3), [`released_once`] (A6), [`released_its_own`] (A7), [`handed_over`]
+/// (A10), [`cooled_down`] (A11), [`same_apply`] (A18), [`chain_follows`] (H1, H3) and [`replays`]
+/// (H2).
 pub const ALL: &[Invariant] = &[
     Invariant {
         id: "A1",
@@ -146,13 +150,14 @@ pub const ALL: &[Invariant] = &[
     },
 ];
 
-/// Everything that does not hold, one violation per rule at most. Empty = all is well.
+/// Checks all invariants in [`ALL`], and returns at most one violation for each. An empty list
+/// means that the ledger is consistent.
 pub fn check_all(ledger: &Ledger) -> Vec<Violation> {
     let broken = |rule: &Invariant| (rule.check)(ledger).err();
     ALL.iter().filter_map(broken).collect()
 }
 
-/// The same as [`check_all`], in sentences.
+/// Like [`check_all`], but returns the violations as messages.
 pub fn describe_all(ledger: &Ledger) -> Vec<String> {
     check_all(ledger).iter().map(ToString::to_string).collect()
 }
@@ -173,7 +178,8 @@ impl fmt::Display for Violation {
             "consistency rule {} does not hold: {}",
             self.id, self.what
         )?;
-        // A history can also be broken by a damaged or edited file.
+        // Do not blame a bug for a violation in the history, because a damaged or edited file can
+        // also cause it.
         match self.id.starts_with('H') {
             true => Ok(()),
             false => f.write_str(" (this is a bug in Berth; please report it)"),

@@ -1,4 +1,4 @@
-//! Jobs of cloud calls: their begin, and what came of each step.
+//! Commands that start cloud jobs and report the result of each step.
 
 use crate::apply::JOB_ADDRESSES_MAX;
 use crate::id::*;
@@ -7,7 +7,8 @@ use crate::stored::stored;
 use std::net::IpAddr;
 
 stored! {
-    /// See [`super::Command::BeginJob`]. Refused as `Taken` if an address is not what the plan needs it to be.
+    /// Starts a cloud job for a node. Refused with `Taken` if an address is not in the state that
+    /// the plan requires.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BeginJob {
         pub node: NodeId = 1,
@@ -16,69 +17,87 @@ stored! {
 }
 
 stored! {
-    /// What is to be done. Every address is named: what the cloud would pick nobody has decided.
+    /// The change that a new cloud job should make. Every address is given explicitly, so that the
+    /// cloud never picks one itself.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum Plan {
-        /// A new ENI with these addresses, which are free. The first is its primary one, an IPv4; at most ten of each family, as many
-        /// IPv6 as IPv4 where the vSwitch has both. A member has one of each at most, and its node a trunk that is in use.
+        /// Create an ENI with these available addresses, at most ten of each IP family. The first
+        /// must be IPv4, and becomes the primary address. With dual stack, there must be equally
+        /// many of each family.
+        ///
+        /// A trunk member gets only one address of each family, and its node needs an attached
+        /// trunk ENI.
         CreateEni {
-            /// From which vSwitch; of the node's zone.
+            /// The vSwitch in which to create the ENI. It must be in the node's zone.
             vswitch: VSwitchId = 1,
             kind: EniKind = 2,
-            /// One at least, ten at most.
+            /// The ENI's security groups, from 1 to 10.
             security_groups: Vec<SecurityGroup> = 3,
-            /// IPv4 first.
+            /// The ENI's addresses, with IPv4 first.
             addresses: Vec<IpAddr> = 4,
-            /// See [`crate::row::Eni::has_own_groups`].
+            /// True if the security groups come from a PodNetworking rule or a claim, rather than
+            /// from the node pool.
             has_own_groups: bool = 5 => late,
         } = 2 hashed 0,
-        /// These addresses, which are free, go onto an ENI that is in use; at most ten of each family, or fifty if all are IPv4.
+        /// Add these available addresses to an existing ENI. The limit is ten of each IP family, or
+        /// fifty if all are IPv4.
         Assign {
             /// The ENI that gets the addresses.
             eni: EniNumber = 1,
-            /// IPv4 first; as many IPv6 as IPv4 where the vSwitch has both.
+            /// The addresses to add, with IPv4 first. With dual stack, there must be equally many
+            /// of each family.
             addresses: Vec<IpAddr> = 2,
         } = 3 hashed 1,
-        /// These addresses, which are idle on that ENI, leave it; at most ten of each family, not the primary one.
+        /// Remove these unused addresses from an ENI. The limit is ten of each IP family, and the
+        /// primary address cannot be removed.
         Unassign {
             /// The ENI that loses the addresses.
             eni: EniNumber = 1,
-            /// IPv4 first.
+            /// The addresses to remove, with IPv4 first.
             addresses: Vec<IpAddr> = 2,
         } = 4 hashed 2,
-        /// A claim's addresses leave the ENI of their holder, which ends: its pod is deleted, and its node does not say so. An ENI of its own goes.
+        /// Take a claim's addresses away from a deleted pod whose node has not sent the DEL. The
+        /// addresses are removed from the ENI, or the ENI is deleted if it belongs to that pod
+        /// alone.
         TakeOver {
             /// The claim whose addresses leave the ENI.
             claim: ClaimId = 1,
-            /// The bind that is ended. Refused if another one has followed.
+            /// The generation of the allocation to release. The job is refused if the claim has a
+            /// newer allocation.
             generation: Generation = 2,
         } = 6 hashed 4,
-        /// An ENI that a claim has for itself comes to this node, from another one or from nowhere. Of the same zone, and with a slot for it.
+        /// Move a claim's dedicated ENI to this node. The ENI may be on another node or detached.
+        /// The node must be in the same zone, and have a free slot.
         MoveEni {
             /// The ENI that moves.
             eni: EniNumber = 1,
-            /// The bind that it is taken from, which ends: its pod is deleted, and its node does not say so. None = nobody lives there.
+            /// The generation of the allocation to release, if a deleted pod still has the ENI and
+            /// its node has not sent the DEL. `None` if no pod has the ENI.
             holder: Option<Generation> = 2,
         } = 40 hashed 40,
-        /// An ENI without pods leaves its node, and keeps its addresses; before cluster version 10 only a claim's own. Asked for with
-        /// [`crate::row::NO_NODE`]: it is on nothing, but the cloud has it on some machine.
+        /// Detach an ENI that no pod uses, and keep it with its addresses. Before cluster version
+        /// 10, this works only for a claim's dedicated ENI. Use [`crate::row::NO_NODE`] if the
+        /// ledger shows the ENI as detached, but the cloud has it on some instance.
         KeepEni {
             /// The ENI to keep.
             eni: EniNumber,
         } = 41 hashed 41,
-        /// An ENI on which everything is idle, or held, goes. A trunk only with `trunk_too`: pods may have ENIs of their own in it. One that is
-        /// on nothing is asked for with [`crate::row::NO_NODE`].
+        /// Delete an ENI whose addresses are all unused. Deleting a trunk requires `trunk_too`,
+        /// because pods may need it for their member ENIs. Use [`crate::row::NO_NODE`] for a
+        /// detached ENI.
         DeleteEni {
             /// The ENI to delete.
             eni: EniNumber = 1,
-            /// An administrator has asked, its node is drained, or it is on no node.
+            /// Allows deleting a trunk ENI. It is set if an administrator requested the deletion,
+            /// the node is drained, or the ENI is detached.
             trunk_too: bool = 2,
         } = 5 hashed 3,
     }
 }
 
 stored! {
-    /// See [`super::Command::AdvanceJob`]. Of another step or attempt than the job's it is refused and changes nothing.
+    /// Reports the result of a cloud job's step. Refused without effect if the job is no longer at
+    /// this step and attempt.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct AdvanceJob {
         /// The job that the report is about.
@@ -90,71 +109,77 @@ stored! {
 }
 
 stored! {
-    /// What came of a step. What a look at the cloud shows counts as much as a call's own answer.
+    /// The result of a cloud job's step. It can come from the call's own response or from a later
+    /// query of the cloud.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum Report {
-        /// The ENI is made, with these addresses.
+        /// The ENI was created.
         Created {
-            /// As the cloud names it.
+            /// The cloud's ID of the new ENI.
             eni: EniId = 1,
-            /// Its hardware address.
+            /// The new ENI's MAC address.
             mac: MacAddress = 2,
-            /// Of the job's addresses, those that are on it; the primary one is.
+            /// The job's addresses that are on the new ENI. They must include the primary address.
             addresses: Vec<IpAddr> = 3,
         } = 4 hashed 0,
-        /// The cloud has taken the call; a look will show its effect.
+        /// The cloud accepted the call. A later query will show its effect.
         Accepted = 5 hashed 1,
-        /// The ENI is on its instance.
+        /// The ENI is attached to its instance.
         Attached = 6 hashed 2,
-        /// The ENI is on its node's trunk.
+        /// The member ENI is attached to its node's trunk ENI.
         AttachedToTrunk {
-            /// With this VLAN id.
+            /// The VLAN ID that the cloud chose.
             vlan: u16,
         } = 40 hashed 40,
-        /// Of the job's addresses of the step's family, these are on the ENI now, and the others are not.
+        /// The cloud has added these addresses to the ENI. The job's other addresses of the same IP
+        /// family are not on it.
         Assigned {
             /// The addresses that are on the ENI now.
             addresses: Vec<IpAddr> = 1,
         } = 7 hashed 3,
         /// None of the job's addresses is on the ENI.
         Unassigned = 8 hashed 4,
-        /// The ENI is on nothing.
+        /// The ENI is not attached to any instance.
         Detached = 9 hashed 5,
-        /// The ENI is not there.
+        /// The ENI no longer exists.
         Deleted = 10 hashed 6,
-        /// The call was certainly not done, nor was an earlier one of this step whose end was not known: of that a look was taken after
-        /// the refusal. What it had brought is said with [`Report::Created`] or [`Report::Assigned`] instead.
+        /// The cloud refused the call, and a query after the refusal showed no effect of an earlier
+        /// call of this step either. If the query does show an effect, it is reported as
+        /// [`Report::Created`] or [`Report::Assigned`] instead.
         Refused {
-            /// Why the call was not done.
+            /// Why the call failed.
             cause: Cause = 1,
-            /// Of the job's addresses, those that are somebody else's.
+            /// The job's addresses that something else in the cloud uses.
             foreign: Vec<IpAddr> = 2,
-            /// Who has an address of the claim that the job is for; none = nobody, or it is for no claim.
+            /// The cloud resource that has taken an address of the job's claim, if any.
             owner: Option<Owner> = 40 => bare,
         } = 11 hashed 7,
-        /// Nobody knows how a call of this step ended.
+        /// It is unknown whether the step's call took effect.
         Unknown = 12 hashed 8,
     }
 }
 
 stored! {
-    /// See [`super::Command::NoteForeign`]. What is not free, or not foreign, is left alone.
+    /// Records that something outside Berth has started or stopped using addresses. Only free
+    /// addresses are marked as foreign, and only foreign addresses are freed.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct NoteForeign {
         /// The vSwitch that the addresses belong to.
         pub vswitch: VSwitchId = 1,
-        /// Somebody else has them.
+        /// The addresses that something outside Berth now uses.
         pub come: Vec<IpAddr> = 2,
-        /// Nobody has them any more.
+        /// The addresses that are no longer used outside Berth.
         pub gone: Vec<IpAddr> = 3,
     }
 }
 
 impl Plan {
-    /// Addresses that one `Assign` brings at most, if all are IPv4. From cluster version 8 on.
+    /// The maximum number of addresses in one `Assign` job if all are IPv4. It applies from cluster
+    /// version 8 on.
     pub const ASSIGN_IPV4_MAX: usize = 50;
 
-    /// Whether they are too many for any other job, but not for an `Assign`.
+    /// Returns true if the addresses exceed the usual limit for a job, but are all IPv4 and within
+    /// [`Self::ASSIGN_IPV4_MAX`].
     pub(crate) fn is_large_assign(addresses: &[IpAddr]) -> bool {
         (JOB_ADDRESSES_MAX + 1..=Self::ASSIGN_IPV4_MAX).contains(&addresses.len())
             && addresses.iter().all(IpAddr::is_ipv4)
@@ -164,7 +189,7 @@ impl Plan {
 // === impl Report ===
 
 impl Report {
-    /// The VLAN id of an ENI that has come onto a trunk.
+    /// Returns the VLAN ID if the report is that an ENI was attached to a trunk.
     pub fn vlan(&self) -> Option<u16> {
         match self {
             Self::AttachedToTrunk { vlan } => Some(*vlan),
@@ -172,7 +197,7 @@ impl Report {
         }
     }
 
-    /// For people: "created".
+    /// Returns the name for display, such as "created".
     pub fn name(&self) -> &'static str {
         match self {
             Self::Created { .. } => "created",

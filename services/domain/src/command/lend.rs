@@ -1,4 +1,5 @@
-//! Warm addresses in the hands of a node's agent.
+//! Commands for lent addresses. These are pre-allocated addresses that a node's agent may give to
+//! pods while no leader is reachable.
 
 use super::Bind;
 use crate::id::{NodeId, Revision, SessionEpoch};
@@ -6,29 +7,37 @@ use crate::stored::stored;
 use std::net::IpAddr;
 
 stored! {
-    /// See [`super::Command::Lend`]. By the word of an open session only. Refused as `Taken` if one that is to be lent is not this node's
-    /// idle one; of those that are returned what is not lent, or was lent again since, is left alone.
+    /// Lends pre-allocated addresses to a node's agent, or takes them back. It needs an open
+    /// session.
+    ///
+    /// Lending is refused with `Taken` if an address is not pre-allocated to this node. A return
+    /// skips addresses that are not lent, or were lent again after the revision in `returned`.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Lend {
         /// The node whose agent borrows or returns the addresses.
         pub node: NodeId = 1,
-        /// The session in which that agent speaks.
+        /// The agent's current session.
         pub session: SessionEpoch = 2,
         /// The addresses that are lent or returned.
         pub addresses: Vec<IpAddr> = 3,
-        /// The agent gives them back, as they were lent at this revision; none = it gets them.
+        /// If set, the agent returns the addresses, and this is the latest revision that it has
+        /// seen. If `None`, the agent borrows them.
         pub returned: Option<Revision> = 4,
     }
 }
 
 stored! {
-    /// See [`super::Command::BindLent`]. A bind like any other, by the agent's session, but of lent addresses.
+    /// An ADD for addresses that are lent to the node's agent. It must include the agent's session.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BindLent {
-        /// The bind that the agent has already made on its node.
+        /// The details of the ADD.
         pub bind: Bind = 1,
-        /// The sandbox has them already: the agent gave them to it while no leader answered, at this wall time of its node, ms since 1970. What
-        /// the ledger has bound for the same attachment instead, or keeps for its pod, is not what it uses. None = the agent only offers them.
+        /// Set if the agent has already given the addresses to the sandbox, because no leader was
+        /// reachable. The value is the node's wall-clock time at that moment, in ms since 1970.
+        /// These addresses then override any that the ledger has for the interface or keeps for its
+        /// pod.
+        ///
+        /// If `None`, the agent only offers the addresses.
         pub given_wall_ms: Option<u64> = (flagged 2),
     }
 }

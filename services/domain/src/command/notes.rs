@@ -1,4 +1,5 @@
-//! Changes of a vSwitch's tags, reservations and namespaces.
+//! The command that changes a vSwitch's optional settings, such as tags, reservations and allowed
+//! namespaces.
 
 use crate::address::AddressRange;
 use crate::id::{Description, Namespace, TagKey, VSwitchName};
@@ -6,48 +7,51 @@ use crate::row::{NetworkRanges, Reservation, Tag};
 use crate::stored::stored;
 
 stored! {
-    /// See [`super::Command::NoteVSwitch`].
+    /// Changes one of a vSwitch's optional settings, such as its tags or reservations.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct NoteVSwitch {
-        /// The vSwitch whose notes change.
+        /// The vSwitch to change.
         pub name: VSwitchName = 1,
-        /// The change of its tags or reservations.
+        /// The change to make.
         pub note: Note = 2,
     }
 }
 
 stored! {
-    /// One change of tags, reservations or namespaces.
+    /// One change to a vSwitch's optional settings.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum Note {
-        /// Adds a reservation, or replaces the one of exactly this range.
+        /// Adds a reservation, or replaces the reservation with exactly the same range.
         Reserve(reservation: Reservation) = 1 hashed 1,
-        /// The same for many, in one change of the row. Of two with one range the later one counts.
+        /// Adds or replaces many reservations in one change. If two have the same range, the later
+        /// one wins.
         ReserveAll(reservations: Vec<Reservation> = 1) = 250 hashed 250,
         /// Sets the description, or removes it.
         Describe(description: Option<Description> = 1) = 251 hashed 251,
-        /// Records a network's ranges, in place of those that they [replace](NetworkRanges::replaces).
+        /// Records the address ranges that a CNI network may use, and drops the entries that they
+        /// [replace](NetworkRanges::replaces).
         Ranges(network: NetworkRanges) = 252 hashed 252,
-        /// Ends the reservation of exactly this range.
+        /// Deletes the reservation with exactly this range.
         Unreserve(range: AddressRange) = 2 hashed 2,
-        /// Ends the reservations that are due at this wall time.
+        /// Deletes the reservations that have expired by this wall-clock time.
         Lapse(wall_ms: u64) = 3 hashed 3,
-        /// Changes some tags.
+        /// Adds, replaces or removes tags.
         Tags {
-            /// Added or replaced.
+            /// The tags to add or replace.
             set: Vec<Tag> = 1,
-            /// Removed if they are there.
+            /// The keys of the tags to remove. Missing keys are ignored.
             remove: Vec<TagKey> = 2,
         } = 4 hashed 4,
-        /// Limits the vSwitch to these namespaces; none = lifts the limit.
+        /// Restricts the vSwitch to these namespaces. An empty list removes the restriction.
         Namespaces(namespaces: Vec<Namespace> = 1) = 5 hashed 5,
-        /// Sets whether pods that name no vSwitch get its addresses.
+        /// Sets whether pods that do not request a specific vSwitch get addresses from this one.
         AutoAssign(is_on: bool = 1) = 253 hashed 253,
     }
 }
 
 impl Note {
-    /// Whether programs of cluster version 5 cannot read it.
+    /// Returns true if this change uses a feature of cluster version 6: bulk reservations,
+    /// descriptions, or tags with spaces or non-ASCII characters.
     pub(super) fn needs_version_6(&self) -> bool {
         let is_plain = |key: &TagKey| key.as_bytes().iter().all(u8::is_ascii_graphic);
         match self {

@@ -1,22 +1,23 @@
-//! Rules for pods.
+//! Commands that change PodNetworking rules.
 
 use crate::id::PodNetworkingName;
 use crate::row::PodNetworkingSpec;
 use crate::stored::stored;
 
 stored! {
-    /// See [`super::Command::SetPodNetworking`]. Refused if it would select every pod without saying so.
+    /// Creates or updates a PodNetworking rule. Refused if its selectors would match every pod
+    /// although `match_all` is not set.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetPodNetworking {
-        /// Which; a name that is not known makes a new one.
+        /// The rule's name. If no rule has this name, a new one is created.
         pub name: PodNetworkingName = 1,
-        /// What it says from now on.
+        /// The rule's new settings.
         pub spec: PodNetworkingSpec = 2,
     }
 }
 
 stored! {
-    /// See [`super::Command::DeletePodNetworking`]. Pods keep the addresses that they have by it.
+    /// Deletes a PodNetworking rule. Running pods keep their addresses.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct DeletePodNetworking {
         /// The rule to delete.

@@ -1,4 +1,4 @@
-//! Pools of nodes.
+//! Commands that change node pools and the security groups of nodes.
 
 use crate::capacity::NodeMode;
 use crate::id::*;
@@ -6,39 +6,43 @@ use crate::row::{IdleSettings, Tag, VSwitchChoice};
 use crate::stored::stored;
 
 stored! {
-    /// See [`super::Command::SetNodePool`]. Refused if it would change the mode of a pool that has nodes: a node's mode is
-    /// for its life.
+    /// Creates or updates a node pool. Refused if it would change the mode of a pool that has
+    /// nodes, because a node's mode is permanent.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetNodePool {
-        /// Which; a name that is not known makes a new pool.
+        /// The pool's name. If no pool has this name, a new one is created.
         pub name: NodePoolName = 1,
-        /// How pods get at ENIs.
+        /// Whether pods share ENIs or get their own.
         pub mode: NodeMode = 2,
-        /// Where pods' ENIs may be, in order; at least one, all of a VPC and of the same families.
+        /// The vSwitches for the pods' ENIs, in order of preference. There must be at least one.
+        /// All must be in a VPC and have the same IP families.
         pub vswitches: Vec<VSwitchId> = 3,
-        /// Those of them that nothing new comes from.
+        /// The pool's vSwitches that are being phased out. No new ENIs or addresses come from them.
         pub draining: Vec<VSwitchId> = 4,
-        /// Which is taken first.
+        /// How to choose among the vSwitches in a node's zone.
         pub choice: VSwitchChoice = 5,
-        /// At most 10. From version 7 on it may be empty: each node then uses its instance's.
+        /// Up to 10 security groups for the ENIs. From cluster version 7 on, the list may be empty,
+        /// and each node then uses the groups of its instance.
         pub security_groups: Vec<SecurityGroup> = 6,
-        /// Per node; its minimum is not above its maximum.
+        /// How many warm (pre-allocated) addresses each node keeps. The minimum must not exceed the
+        /// maximum.
         pub idle: IdleSettings = (among 7),
-        /// ENIs that are to go once nothing is on them.
+        /// The ENIs to phase out. They are deleted once they are unused.
         pub blocked: Vec<EniId> = 9,
-        /// What ENIs have to be tagged with; each key once.
+        /// The tags that the pool's ENIs must have. The keys must be unique.
         pub eni_tags: Vec<Tag> = 11,
-        /// Refused with exclusive nodes.
+        /// Turns on an accelerated data path (DataPath V2 or IPVLAN). Not allowed in exclusive
+        /// mode.
         pub acceleration: bool = 12,
-        /// Has no effect; released programs send it.
+        /// Has no effect. The field remains because earlier releases send it.
         pub network_policy: bool = 13,
-        /// The nodes enforce no NetworkPolicies.
+        /// True if the pool's nodes should not enforce NetworkPolicies.
         pub network_policy_exempt: bool = 14 => late,
     }
 }
 
 stored! {
-    /// See [`super::Command::DeleteNodePool`]. Refused while it has nodes.
+    /// Deletes a node pool. Refused while the pool has nodes.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct DeleteNodePool {
         /// The pool to delete.
@@ -47,12 +51,13 @@ stored! {
 }
 
 stored! {
-    /// See [`super::Command::SetNodeGroups`]. Takes no revision if the node has these groups already.
+    /// Records the security groups of a node's instance. It uses up no revision if they are
+    /// unchanged.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetNodeGroups {
-        /// The node whose instance has them.
+        /// The node whose instance has the groups.
         pub node: NodeId = 1,
-        /// 1 to 10.
+        /// The instance's security groups, from 1 to 10.
         pub security_groups: Vec<SecurityGroup> = 2,
     }
 }

@@ -1,62 +1,72 @@
-//! An attachment ends, and what proves that its sandbox is gone.
+//! The command that releases a pod interface's addresses, and the kinds of proof that its sandbox
+//! is gone.
 
 use crate::event::Writer;
 use crate::id::*;
 use crate::stored::{Error, Input, Message, Output, stored};
 use std::net::IpAddr;
 
-/// What shows that a sandbox is gone; OVERVIEW.md, "Sessions, and proof that a holder is gone", lists all proofs.
+/// The evidence that a sandbox is gone. OVERVIEW.md lists all kinds under "Sessions, and proof that
+/// a holder is gone".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Proof {
-    /// The DEL of a shim without an agent: a claim's addresses settle for 2 s before a hand-over.
+    /// A DEL from the CNI plugin, without confirmation from an agent. The interface may still
+    /// exist, so a static address waits 2 s before another pod gets it.
     Del,
-    /// A runtime's GC, naming what is valid. It settles like a DEL.
+    /// The sandbox is missing from the runtime's list in a CNI GC call. A static address waits as
+    /// it does after a DEL.
     Collect,
-    /// An administrator's audited word.
+    /// An administrator has confirmed that the sandbox is gone. The history records this.
     Admin,
     /// The node is confirmed dead.
     NodeDead,
-    /// The DEL of an agent that has seen the addresses gone from the pod's network namespace: nothing has to settle. Of a
-    /// session that is not the node's any more it is worth what a shim's is.
+    /// A DEL from an agent that has verified that the addresses are gone from the pod's network
+    /// namespace, so no waiting period is needed. If the session has ended, it counts as a plain
+    /// `Del`.
     LinkGone {
-        /// Whose word it is.
+        /// The session of the agent that sent the DEL.
         session: SessionEpoch,
     },
-    /// The node's agent has said twice that the sandbox's network namespace is gone. For a dynamic address that is one of two
-    /// witnesses; the other is `pod_gone`.
+    /// The node's agent has reported twice that the sandbox's network namespace is gone. Releasing
+    /// a dynamic address also requires `pod_gone`.
     Absent {
-        /// Whose word it is.
+        /// The session of the agent that sent the report.
         session: SessionEpoch,
     },
-    /// The node's agent has asked its link before the first use, and a host that Berth does not know has answered: no sandbox ever had the
-    /// addresses. That one is foreign for a time, unless it is a claim's that was there before the bind. Of a session that is over it is worth what
-    /// a shim's DEL is.
+    /// The agent probed the address before its first use, and an unknown host on the link answered,
+    /// so the sandbox never used it. The address is withheld for a while, unless it belongs to a
+    /// claim that existed before the ADD. If the session has ended, this counts as a plain `Del`.
     Answered {
-        /// Whose word it is.
+        /// The session of the agent that sent the probe.
         session: SessionEpoch,
-        /// For which of the allocation's addresses.
+        /// The address for which the host answered.
         address: IpAddr,
-        /// The MAC of the host that answered.
+        /// The MAC address of the host that answered.
         by: EthernetAddress,
     },
 }
 
 stored! {
-    /// See [`Command::Release`]. Of an unknown attachment: success, and a tombstone.
+    /// Releases a pod interface's addresses. A DEL for an unknown interface succeeds too, and
+    /// leaves a tombstone that blocks a delayed ADD.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Release {
-        /// The attachment that ends.
+        /// The pod interface to release.
         pub key: AttachmentKey = 1,
-        /// Where it was said; 0 = it is not known where. A DEL of another node frees nothing.
+        /// The node that sent the release, or 0 if unknown. A DEL from another node than the
+        /// allocation's frees nothing.
         pub node: NodeId = 2,
         pub boot: BootId = 3,
-        /// When the shim started, boot-time clock, ms. A DEL invoked before the ADD of the same boot frees nothing.
+        /// The time at which the CNI plugin was invoked, in ms since the node booted. A DEL that
+        /// was invoked before the ADD in the same boot frees nothing.
         pub invoked_at_ms: u64 = 4,
-        /// Only this bind; none = key and `invoked_at_ms` decide.
+        /// If set, only the allocation with this generation is released. Otherwise `key` and
+        /// `invoked_at_ms` identify the allocation.
         pub generation: Option<Generation> = 5,
-        /// How it is known.
+        /// The evidence that the sandbox is gone.
         pub proof: Proof = flat,
-        /// By the facts at decision, the pod object is gone: a `Delete` claim ends.
+        /// True if the leader saw that the pod no longer exists in Kubernetes. A claim with the
+        /// policy `Delete` is then deleted too.
         pub pod_gone: bool = 7,
     }
 }
@@ -64,7 +74,8 @@ stored! {
 // === impl Proof ===
 
 impl Proof {
-    /// Whether a runtime's call says it. What was invoked earlier or on another node frees nothing then.
+    /// Returns true if the release results from a container runtime's call. Such a release frees
+    /// nothing if it was invoked before the ADD or on another node.
     pub fn is_a_runtimes(self) -> bool {
         matches!(
             self,
@@ -72,7 +83,8 @@ impl Proof {
         )
     }
 
-    /// Whether it is a DEL: it may come before its ADD, and needs no generation.
+    /// Returns true if the release counts as a DEL, which may arrive before its ADD and needs no
+    /// generation.
     pub fn is_a_del(self) -> bool {
         matches!(
             self,
@@ -81,7 +93,8 @@ impl Proof {
     }
 }
 
-/// A number, the session of a proof that has one, and the stranger.
+/// Stored as the variant's number and the session, if it has one. `Answered` adds a nested message
+/// with the address and the host's MAC address.
 impl Message for Proof {
     const WHAT: &'static str = "proof";
 

@@ -1,4 +1,4 @@
-//! The commands of a node's agent: its session, and its node's endpoint.
+//! Commands about a node's agent and machine: its session, endpoint, identity and fencing state.
 
 use crate::id::{
     AttachmentKey, BootId, Generation, NodeId, NodeIdentity, NodeUid, Revision, SessionEpoch,
@@ -7,83 +7,94 @@ use crate::row::{NodeEndpoint, TunnelledNetwork};
 use crate::stored::stored;
 
 stored! {
-    /// See [`super::Command::OpenSession`]. In the same boot an open session goes on. A new boot shows that everything of the older
-    /// ones is gone: dynamic addresses cool, static ones are kept, in the same command.
+    /// Opens a session for a node's agent, or continues the open session of the same boot. A new
+    /// boot ID proves that all sandboxes from earlier boots are gone, so the same command releases
+    /// their addresses.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct OpenSession {
         /// The node whose agent opens the session.
         pub node: NodeId = 1,
-        /// In which boot; refused if that is over.
+        /// The node's boot ID. The command is refused if this is one of its previous boots.
         pub boot: BootId = 2,
-        /// The node's last session when the call was received; none = it had none. A new boot is refused if there was another since: boots have
-        /// no order, and a call that was under way through a reboot would end everything that lives.
+        /// The node's latest session when the request was received, if it had one. A new boot ID is
+        /// refused if another session was opened since. Boot IDs have no order, so a request that
+        /// was delayed across a reboot would otherwise release the addresses of all running pods.
         pub after: Option<SessionEpoch> = 5,
-        /// Whether the agent can silence addresses when the session is not renewed.
+        /// True if the agent can block static addresses when its session is not renewed.
         pub fences: bool = 4,
-        /// Of the answer whose static addresses with fencing `lease` are all fenced now; 0 = of none. Only one of this session counts.
+        /// The agent confirms that it fences all static addresses in the list that it received at
+        /// this revision (fencing mode `lease`). 0 confirms nothing. Only a revision from the
+        /// current session counts.
         pub fenced: Revision = 3,
-        /// The agent is ending, and asks for a lease that lasts until its successor runs.
+        /// True if the agent is stopping, and requests an extended lease that lasts until it has
+        /// restarted.
         pub long_lease: bool = 6 => late,
     }
 }
 
 stored! {
-    /// See [`super::Command::ExpireSession`]. Frees nothing. Where the fencing is `lease` a claim may have a new holder from now on.
+    /// Expires an agent's session. This frees no addresses. But with the fencing mode `lease`, the
+    /// node's static addresses may then go to new pods.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct ExpireSession {
         /// The node whose session has run out.
         pub node: NodeId = 1,
-        /// Which; nothing happens if the node has a later one.
+        /// The session to expire. Nothing happens if the node has a newer session.
         pub epoch: SessionEpoch = 2,
     }
 }
 
 stored! {
-    /// See [`super::Command::RefuseBoot`]. Takes no revision if the boot is refused already, or has become the node's meanwhile.
+    /// Records the boot ID of another machine that uses this node's name. Changes nothing if the
+    /// boot ID is already refused, or has meanwhile become the node's own.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct RefuseBoot {
         /// The node whose name the other machine uses.
         pub node: NodeId = 1,
-        /// The other machine's boot.
+        /// The other machine's boot ID.
         pub boot: BootId = 2,
     }
 }
 
 stored! {
-    /// See [`super::Command::SetNodeEndpoint`]. Takes no revision if the node has this endpoint already.
+    /// Records the addresses and port to which other nodes send packets for a node's pods. It uses
+    /// up no revision if they are unchanged.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetNodeEndpoint {
         /// The node that is reached at the endpoint.
         pub node: NodeId = 1,
-        /// Replaces the one before.
+        /// The new endpoint, which replaces the previous one.
         pub endpoint: NodeEndpoint = 2,
     }
 }
 
 stored! {
-    /// See [`super::Command::SetNodeUid`]. Takes no revision if the node has this uid already.
+    /// Records the UID of a node's Kubernetes Node object. It uses up no revision if the UID is
+    /// unchanged.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetNodeUid {
-        /// The node whose Node object has the uid.
+        /// The node to update.
         pub node: NodeId = 1,
-        /// Replaces the one before.
+        /// The new UID, which replaces the previous one.
         pub uid: NodeUid = 2,
     }
 }
 
 stored! {
-    /// See [`super::Command::SetNodeIdentity`]. Refused while the node has a session or a pool, or if another node has the identity.
+    /// Updates a node's machine ID. Refused if the node has an open session or is in a pool, or if
+    /// another node has that ID.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetNodeIdentity {
-        /// It keeps its settings and addresses.
+        /// The node to update. It keeps its settings and addresses.
         pub node: NodeId = 1,
-        /// Replaces the one before.
+        /// The new machine ID, which replaces the previous one.
         pub identity: NodeIdentity = 2,
     }
 }
 
 stored! {
-    /// See [`super::Command::SetFence`]. Takes no revision if it changes nothing.
+    /// Changes a node's fencing state, such as the pods that it must block. It uses up no revision
+    /// if nothing changes.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetFence {
         /// The node whose row changes.
@@ -93,21 +104,25 @@ stored! {
 }
 
 stored! {
-    /// One change of a node's [`crate::row::Fences`].
+    /// One change to a node's [`crate::row::Fences`].
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum FenceChange {
-        /// Fences a static bind, unless it has ended meanwhile.
+        /// Requires the node to block a sandbox with a static address. Ignored if the allocation
+        /// has been released meanwhile.
         Add {
-            /// The bind's attachment.
+            /// The pod interface to block.
             key: AttachmentKey = 1,
-            /// Tells the bind from a later one of that attachment.
+            /// The allocation's generation, which distinguishes it from later allocations of the
+            /// same interface.
             generation: Generation = 2,
-            /// Whether the other nodes must drop its packets.
+            /// True if the other nodes must also drop the sandbox's packets.
             by_overlay: bool = 3,
         } = 1 hashed 1,
-        /// Forgets the fence of a bind that has ended. A fence is never taken back while its bind lasts.
+        /// Removes the fence of an allocation that has been released. A fence is never removed
+        /// while its allocation exists.
         Remove(generation: Generation) = 2 hashed 2,
-        /// Replaces the networks for which fencing `overlay` would hold.
+        /// Replaces the list of networks in which other nodes could block this node's pods (fencing
+        /// mode `overlay`).
         Tunnelled(networks: Vec<TunnelledNetwork> = 1) = 3 hashed 3,
     }
 }

@@ -1,7 +1,8 @@
-//! Since which cluster version each command may be in the log. THE place to state it for a new command.
+//! Defines the minimum cluster version of each command. Every new command must be added here.
 //!
-//! A field that is added to a command is a new form of it: it has a version of its own, and the form without it keeps
-//! its bytes. So a member never meets what it does not know, and cannot apply half of it.
+//! A command that sets a newly added field needs the version that introduced the field. Without
+//! that field, it keeps its old encoding and version. So a server never receives a field that it
+//! does not understand, and never applies only a part of a command.
 
 use super::{BindClaim, Command, ImportStep, Note, Plan, Proof, Repair, Report, Vote, Word};
 use crate::id::{ClaimIdentity, ClaimName};
@@ -11,7 +12,7 @@ use crate::version::{
     OWNERS, REHEARSAL, STATIC,
 };
 
-/// The first form, or the one that says what the cloud calls it.
+/// Returns the minimum version of a command that needs cloud support only if `of_a_cloud` is true.
 fn or_cloud(of_a_cloud: bool) -> ClusterVersion {
     match of_a_cloud {
         true => CLOUD,
@@ -19,7 +20,8 @@ fn or_cloud(of_a_cloud: bool) -> ClusterVersion {
     }
 }
 
-/// What the first release knew, or a claim for others than one pod, or for one interface of it, or one that ends with its workload's size.
+/// Returns the minimum cluster version for a claim. The first release supports only claims that are
+/// named after a pod, and lacks the policy `OnScaleDown`.
 fn of_claim(name: &ClaimName, policy: Policy) -> ClusterVersion {
     match matches!(name.identity, ClaimIdentity::Pod(_)) && policy != Policy::OnScaleDown {
         true => BASE,
@@ -40,8 +42,9 @@ fn of_bind(claim: &BindClaim) -> ClusterVersion {
 // === impl Command ===
 
 impl Command {
-    /// The cluster version that this command needs, in the form it has. Below it the journal does not propose it and the
-    /// ledger refuses it. No wildcard here: whoever adds a command has to answer.
+    /// Returns the minimum cluster version for this command, given the fields that it sets. Below
+    /// that version, the leader does not propose the command and the ledger refuses it. The match
+    /// has no wildcard, so that each new command must be listed.
     pub fn since(&self) -> ClusterVersion {
         match self {
             Self::RefuseBoot(_) | Self::Forget(_) | Self::NoteClockStep(_) => LOSSES,
@@ -114,7 +117,8 @@ impl Command {
                 Vote::AsKnown => BASE,
                 Vote::Withheld | Vote::Given => CARE,
             },
-            // It goes ahead of the version that it sets: see `written_at`.
+            // This command is applied before the version rises, so it needs no minimum.
+            // `written_at` marks its log entry with the new version.
             Self::SetClusterVersion(_) => BASE,
             Self::SetVSwitch(set) if set.lease => STATIC,
             Self::OpenSession(_) | Self::ExpireSession(_) => STATIC,
@@ -189,8 +193,9 @@ impl Command {
         }
     }
 
-    /// The version that an entry with this command is written at, on a cluster at `current`. The entry that raises the
-    /// version is of the new one already, so that a member that cannot apply it stops before it and not after it.
+    /// Returns the version to mark this command's log entry with, when the cluster is at `current`.
+    /// The entry that raises the version already has the new one, so that a server without support
+    /// for it stops before applying that entry.
     pub fn written_at(&self, current: ClusterVersion) -> ClusterVersion {
         match self {
             Self::SetClusterVersion(set) => current.max(set.to),

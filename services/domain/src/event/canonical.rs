@@ -1,24 +1,33 @@
-//! The bytes that are hashed: a fixed layout, written by hand, that no library's version changes.
+//! The canonical byte layout that is used for hashing. It is written by hand, so that no library
+//! update can change it.
 //!
-//! Integers are little-endian. A text or a list is its length as u32, then its bytes or items. An option is 0, or 1 and
-//! the value. An enum is its variant's number as one byte, then its fields in the order of their
-//! declaration. An address is 4 or 6 as one byte, then its octets in network order. The layout never changes for what
-//! is there: what came later is written only where it is set, so that rows without it hash as they always did.
+//! - Integers are little-endian.
+//! - A string or list is its length as a `u32`, followed by its bytes or items.
+//! - An option is 0, or 1 followed by the value.
+//! - An enum is its variant number as one byte, followed by its fields in declaration order.
+//! - An IP address is the byte 4 or 6, followed by its octets in network order.
+//!
+//! The layout of existing fields never changes. Fields that were added later are written only when
+//! set, so that older rows keep their hashes.
 
 use crate::address::NetworkKind;
 use crate::id::{CloudVSwitchId, NodePoolId};
 use crate::stored::Field;
 
-/// Stands where a text has its length: none is so long.
+/// A marker that introduces an optional field or a newer variant. It cannot be mistaken for a
+/// string's length, because no string is that long.
 const NO_TEXT: u32 = u32::MAX;
-/// More than any warm target is.
+/// A flag in a node's hashed `warm_target` which indicates that a pool ID follows. No real target
+/// is that large.
 const IN_A_POOL: u32 = 1 << 31;
-/// No network kind has this number: a name follows.
+/// A marker that replaces a vSwitch's network kind, and indicates that a cloud ID follows. No
+/// network kind has this number.
 const NAMED: u8 = 2;
-/// No network kind has this number: the fencing follows, then the kind.
+/// A marker before a vSwitch's network kind, which indicates that the fencing mode `lease` was set.
+/// No network kind has this number.
 const LEASED: u8 = 4;
 
-/// Appends bytes to a buffer.
+/// Appends the canonical bytes of values to a buffer, for hashing.
 pub(crate) struct Writer<'a> {
     pub(crate) bytes: &'a mut Vec<u8>,
 }
@@ -43,23 +52,25 @@ impl Writer<'_> {
     }
 
     pub(crate) fn text(&mut self, value: &[u8]) {
-        // Lists and texts are bounded far below 2^32 by the limits of their types.
+        // The cast cannot truncate, because the types limit all strings to far less than 2^32
+        // bytes.
         self.u32(value.len() as u32);
         self.raw(value);
     }
 
-    /// Whatever is stored.
+    /// Writes the canonical bytes of any stored value.
     pub(crate) fn put(&mut self, value: &impl Field) {
         value.hash(self);
     }
 
-    /// A variant's number and its first field.
+    /// Writes a variant's number, followed by its first field.
     pub(crate) fn numbered(&mut self, variant: u8, value: &impl Field) {
         self.byte(variant);
         self.put(value);
     }
 
-    /// What came later, at the end of something: nothing follows where it is not set.
+    /// Writes a field that was added after the first release, preceded by a marker. It writes
+    /// nothing if the field is unset, so that older rows keep their hashes.
     pub(crate) fn late(&mut self, value: &impl Field) {
         if value.is_set() {
             self.u32(NO_TEXT);
@@ -67,7 +78,8 @@ impl Writer<'_> {
         }
     }
 
-    /// The same as [`Self::late`], with a mark that tells the field from the row's other late ones.
+    /// Like [`Self::late`], but adds the byte `mark`, which distinguishes the field from the row's
+    /// other optional fields.
     pub(crate) fn marked(&mut self, mark: u8, value: &impl Field) {
         if value.is_set() {
             self.no_text(mark);
@@ -75,25 +87,26 @@ impl Writer<'_> {
         }
     }
 
-    /// A variant that came later, where the first one was a text alone.
+    /// Writes a marker and the byte `variant`. This introduces a newer variant or field in a way
+    /// that cannot be mistaken for the start of a string.
     pub(crate) fn no_text(&mut self, variant: u8) {
         self.u32(NO_TEXT);
         self.byte(variant);
     }
 
-    /// Marks a vSwitch, or a command for one, that has fencing `overlay`.
+    /// Writes a marker if the vSwitch uses the fencing mode `overlay`.
     pub(crate) fn overlay_fencing(&mut self, is_on: bool) {
         if is_on {
             self.no_text(169);
         }
     }
 
-    /// Before a vSwitch's kind, and only where a fencing was said.
+    /// Writes the marker for a vSwitch whose fencing mode `lease` has been set.
     pub(crate) fn leased(&mut self) {
         self.byte(LEASED);
     }
 
-    /// In which network a vSwitch is. The kind alone if the cloud has no name for it.
+    /// Writes a vSwitch's network kind and, if it has one, its cloud ID.
     pub(crate) fn network(&mut self, kind: NetworkKind, cloud: &Option<CloudVSwitchId>) {
         match (cloud, kind) {
             (None, kind) => self.put(&kind),
@@ -102,7 +115,7 @@ impl Writer<'_> {
         }
     }
 
-    /// A node's warm target, and its pool if it has one.
+    /// Writes a node's target number of pre-allocated addresses and, if it has one, its pool.
     pub(crate) fn warm_target(&mut self, warm_target: u32, pool: Option<NodePoolId>) {
         match pool {
             None => self.u32(warm_target),

@@ -1,4 +1,4 @@
-//! Counting: A9, A13, A15.
+//! Invariants about address counters and leaked addresses (A9, A13 and A15).
 
 use super::{Violation, violation};
 use crate::address::{Family, address, lists};
@@ -9,7 +9,8 @@ use crate::ledger::{Counts, Ledger, NodeUsage};
 use crate::row::{AddressState, NO_NODE, Phase};
 use std::collections::BTreeMap;
 
-/// A9: a full recount of vSwitches and nodes gives the counters, and the states add up to the size.
+/// Checks that the counters of all vSwitches and nodes match a full recount, and that each
+/// vSwitch's counters add up to its size (invariant A9).
 pub(super) fn conserved(ledger: &Ledger) -> Result<(), Violation> {
     let mut rows = 0;
     for vswitch in ledger.vswitches() {
@@ -76,7 +77,7 @@ fn nodes_conserved(ledger: &Ledger) -> Result<(), Violation> {
             );
         }
     }
-    // On ENIs that are on nothing.
+    // Ignore the addresses on detached ENIs, which belong to no node.
     recounted.remove(&NO_NODE);
     match recounted.keys().next() {
         Some(node) => violation(
@@ -87,8 +88,9 @@ fn nodes_conserved(ledger: &Ledger) -> Result<(), Violation> {
     }
 }
 
-/// A13: a bound address has its allocation, a warm one its node, a held one its claim, a quarantined or disputed one a
-/// stray that uses it, a cooling one its place in the queue of what is due; a claim with a time has its place there too.
+/// Checks that no address has leaked (invariant A13). The allocation, node, claim or reported
+/// sandbox that an address is recorded for must exist. An address that is waiting to become free
+/// must be in the expiry queue.
 pub(super) fn nothing_leaks(ledger: &Ledger) -> Result<(), Violation> {
     let queued: BTreeMap<u128, u64> = ledger
         .addresses
@@ -148,7 +150,8 @@ pub(super) fn nothing_leaks(ledger: &Ledger) -> Result<(), Violation> {
     }
 }
 
-/// A15: while a recovery is open nothing is free; else the free count is the size less everything that has a row of another state, or is excluded.
+/// Checks that each subnet's free count equals its size minus all excluded and non-free addresses
+/// (invariant A15). During a recovery, the free count must be 0.
 pub(super) fn free_is_free(ledger: &Ledger) -> Result<(), Violation> {
     for vswitch in ledger.vswitches() {
         for subnet in vswitch.subnets() {

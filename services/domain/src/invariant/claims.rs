@@ -1,4 +1,4 @@
-//! Claims: A3.
+//! The invariant that a claim's addresses go only to the pods that it is for (A3).
 
 use super::{Violation, violation};
 use crate::address::lists;
@@ -9,8 +9,9 @@ use crate::ledger::Ledger;
 use crate::row::{AddressState, Allocation, Change, Claim, ClaimState};
 use std::collections::BTreeMap;
 
-/// A3: a claim's addresses are held for it or bound to its own holder, no other allocation or claim names them. A pod's claim has that pod for
-/// a holder; a slot's and a key's has one pod of its namespace, and a slot is one of a template that is there.
+/// Checks that each claim's addresses are either kept for it or assigned to its pod, and belong to
+/// nothing else (invariant A3). The pod must match the claim's name, and a slot must belong to an
+/// existing claim template.
 pub(super) fn kept_for_their_own(ledger: &Ledger) -> Result<(), Violation> {
     let mut owners = BTreeMap::new();
     for claim in ledger.claims() {
@@ -67,7 +68,7 @@ fn fits(claim: &Claim, state: &AddressState) -> bool {
             ClaimState::Held { .. },
             AddressState::Held { claim: by, .. } | AddressState::Disputed { claim: by },
         ) => *by == claim.id,
-        // It moves: its job gives it back to the claim.
+        // A cloud job is moving the address, and returns it to the claim afterwards.
         (
             ClaimState::Held { .. },
             AddressState::Reserved { .. } | AddressState::Releasing { .. },
@@ -107,8 +108,9 @@ fn has_its_template(ledger: &Ledger, claim: &Claim) -> bool {
     })
 }
 
-/// A3: a bind gets a claim only if it says why that is its own: its pod's name, the workload of the slot's template, the key. Both are as
-/// they were before the bind, and the group is what it made.
+/// Checks that an ADD got a claim only if it was entitled to it, by its pod name, workload, key or
+/// owning object (invariant A3). `was` is the ledger before the ADD, and `group` has the ADD's
+/// changes.
 pub fn given_to_its_own(was: &Ledger, bind: &Bind, group: &EventGroup) -> Result<(), Violation> {
     for change in &group.changes {
         let Change::Claim {
@@ -146,7 +148,7 @@ pub fn given_to_its_own(was: &Ledger, bind: &Bind, group: &EventGroup) -> Result
 fn named_by_their_claims(ledger: &Ledger) -> Result<(), Violation> {
     for node in ledger.nodes() {
         for allocation in ledger.node_allocations(node.id) {
-            // A1 checks a standby.
+            // Skip the inactive sandbox of a live migration, which invariant A1 checks.
             let Some(id) = allocation.claim.filter(|_| !allocation.is_standby) else {
                 continue;
             };

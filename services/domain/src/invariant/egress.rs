@@ -1,10 +1,11 @@
-//! The ports of egress claims: A21.
+//! The invariant for the source ports of egress claims (A21).
 
 use super::{Violation, violation};
 use crate::ledger::Ledger;
 use crate::row::ClaimState;
 
-/// A21: see [`super::ALL`].
+/// Checks that no two port blocks of an egress claim overlap, and that no pod is assigned its
+/// address (invariant A21).
 pub(super) fn one_holder_per_port(ledger: &Ledger) -> Result<(), Violation> {
     for (claim, egress) in ledger.egress_claims() {
         let name = &claim.name;

@@ -1,4 +1,4 @@
-//! ENIs and jobs: E1, E2.
+//! Invariants about ENIs and cloud jobs (E1 and E2).
 
 use super::{Violation, violation};
 use crate::address::{Family, address};
@@ -8,7 +8,8 @@ use crate::row::{AddressState, Eni, EniState, Job, NO_NODE};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// E1: see [`super::ALL`]. An ENI without a row is not ours, and nothing is said of it.
+/// Checks that each ENI's addresses belong to its vSwitch, and that no node or ENI exceeds its
+/// limits (invariant E1). ENIs without a row are not managed by Berth, and are not checked.
 pub(super) fn where_they_are(ledger: &Ledger) -> Result<(), Violation> {
     let mut names: BTreeMap<&EniId, EniNumber> = BTreeMap::new();
     for eni in ledger.enis() {
@@ -63,7 +64,8 @@ fn fits(ledger: &Ledger, eni: &Eni, on_it: &[IpAddr]) -> Result<(), Violation> {
     let Some(node) = ledger.node(eni.node) else {
         return Ok(());
     };
-    // After a recovery, the reported pods count beside addresses that have left the ENI, until the audit removes those.
+    // Skip the limit for an ENI from before the last recovery. It may list both the reported pods'
+    // addresses and outdated ones, until the audit removes those.
     let is_exact = ledger
         .recovery()
         .is_none_or(|row| !row.inherits(eni.number));
@@ -89,7 +91,8 @@ fn fits(ledger: &Ledger, eni: &Eni, on_it: &[IpAddr]) -> Result<(), Violation> {
     }
 }
 
-/// E2: see [`super::ALL`].
+/// Checks that every address or ENI that is being changed in the cloud belongs to a cloud job, and
+/// that no two jobs share an address (invariant E2).
 pub(super) fn jobs_have_their_own(ledger: &Ledger) -> Result<(), Violation> {
     let mut named: BTreeMap<IpAddr, JobId> = BTreeMap::new();
     let mut worked_on: BTreeSet<EniNumber> = BTreeSet::new();

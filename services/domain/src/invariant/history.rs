@@ -1,4 +1,4 @@
-//! Rules about the history: A18, H1, H2, H3.
+//! Invariants about the history and about deterministic replay (A18, H1, H2 and H3).
 
 use super::{Violation, violation};
 use crate::event::Chain;
@@ -6,8 +6,9 @@ use crate::event::{EventGroup, chained};
 use crate::id::Revision;
 use crate::ledger::Ledger;
 
-/// H1, H3: groups follow each other without a gap, ledger time never goes back, and each hashes to its chain. `before` is what
-/// the groups begin after; the end of them comes back.
+/// Checks that the event groups have no gaps, that ledger time never decreases, and that the hash
+/// chain is valid (invariants H1 and H3). `before` is the revision and hash before the first group.
+/// Returns those after the last group.
 pub fn chain_follows(
     before: (Revision, Chain),
     groups: &[EventGroup],
@@ -58,7 +59,7 @@ pub fn chain_follows(
     Ok((revision, chain))
 }
 
-/// H2: a ledger with the groups since then replayed is the ledger as it is now.
+/// Checks that replaying `groups` on `start` reproduces the ledger `now` (invariant H2).
 pub fn replays(start: &Ledger, groups: &[EventGroup], now: &Ledger) -> Result<(), Violation> {
     let mut replayed = start.clone();
     for group in groups {
@@ -78,7 +79,7 @@ pub fn replays(start: &Ledger, groups: &[EventGroup], now: &Ledger) -> Result<()
     }
 }
 
-/// A18: two ledgers that applied the same are the same.
+/// Checks that two ledgers that applied the same log are identical (invariant A18).
 pub fn same_apply(one: &Ledger, other: &Ledger) -> Result<(), Violation> {
     match one.revision() == other.revision() && one.digest() == other.digest() {
         true => Ok(()),

@@ -1,4 +1,4 @@
-//! Who holds what: A1, A4, A8.
+//! Invariants about allocations (A1, A4 and A8).
 
 use super::{Violation, migrations, violation};
 use crate::id::AttachmentKey;
@@ -12,7 +12,8 @@ fn allocations(ledger: &Ledger) -> impl Iterator<Item = &Allocation> {
     rows.filter_map(|(_, row)| row.allocation().map(|allocation| &**allocation))
 }
 
-/// A1: each address of each allocation is bound to it and to nothing else.
+/// Checks that no two allocations share an address, and that each address's state points to its
+/// allocation (invariant A1). The two sandboxes of a live migration are the only exception.
 pub(super) fn one_holder(ledger: &Ledger) -> Result<(), Violation> {
     let mut holders: BTreeMap<IpAddr, &AttachmentKey> = BTreeMap::new();
     for allocation in allocations(ledger) {
@@ -52,7 +53,8 @@ pub(super) fn one_holder(ledger: &Ledger) -> Result<(), Violation> {
     migrations::are_pairs(ledger)
 }
 
-/// A4: one allocation per key and per generation, found under its key, its pod and its node.
+/// Checks that allocations have unique keys and generations, and can be found by key, pod and node
+/// (invariant A4).
 pub(super) fn one_allocation(ledger: &Ledger) -> Result<(), Violation> {
     let mut keys = BTreeSet::new();
     let mut generations = BTreeSet::new();
@@ -111,7 +113,8 @@ pub(super) fn one_allocation(ledger: &Ledger) -> Result<(), Violation> {
     }
 }
 
-/// A8: what lives was invoked after the DEL that is remembered of the same boot.
+/// Checks that each allocation's ADD was invoked after any recorded DEL for the same interface and
+/// boot (invariant A8).
 pub(super) fn none_before_its_tombstone(ledger: &Ledger) -> Result<(), Violation> {
     for allocation in allocations(ledger) {
         if let Some(tombstone) = ledger.tombstone(&allocation.key)

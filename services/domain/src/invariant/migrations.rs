@@ -1,10 +1,12 @@
-//! The one exception to A1: the two sandboxes of a migrating VM instance.
+//! Checks the only case in which two sandboxes may share an address (invariant A1): the live
+//! migration of a virtual machine.
 
 use super::{Violation, violation};
 use crate::ledger::Ledger;
 use crate::row::{Allocation, Claim, ClaimState};
 
-/// A standby is the one that its claim names, so a claim has at most one.
+/// Checks that the inactive sandbox of a live migration is the one that its claim lists. This
+/// ensures that a claim has at most one such sandbox.
 pub(super) fn has_its_claim(ledger: &Ledger, standby: &Allocation) -> Result<(), Violation> {
     let claim = standby.claim.and_then(|id| ledger.claim(id));
     match claim.and_then(|claim| claim.standby()) == Some(&standby.key) {
@@ -19,7 +21,8 @@ pub(super) fn has_its_claim(ledger: &Ledger, standby: &Allocation) -> Result<(),
     }
 }
 
-/// Only a bound claim migrates. Its standby is the same interface on another node, with the same addresses.
+/// Checks that every migrating claim is in use, and that its second sandbox has the same interface
+/// name and addresses, but is on another node.
 pub(super) fn are_pairs(ledger: &Ledger) -> Result<(), Violation> {
     let mut migrating = ledger.claims().filter(|claim| claim.migration.is_some());
     match migrating.find(|claim| !is_pair(ledger, claim)) {

@@ -1,10 +1,11 @@
-//! What nodes are told to announce: A19.
+//! The invariant for masquerading and BGP settings (A19).
 
 use super::{Violation, violation};
 use crate::address::NetworkKind;
 use crate::ledger::Ledger;
 
-/// A19: only routed vSwitches have outside settings, and no node has two sessions with one router.
+/// Checks that only routed vSwitches are masqueraded or announced, and that no node has two BGP
+/// sessions with the same router (invariant A19).
 pub(super) fn can_be_announced(ledger: &Ledger) -> Result<(), Violation> {
     if let Some(row) = ledger
         .vswitches()

@@ -1,10 +1,11 @@
-//! PodNetworkings: E4.
+//! The invariant for PodNetworking rules (E4).
 
 use super::{Violation, violation};
 use crate::ledger::Ledger;
 use std::collections::BTreeSet;
 
-/// E4: see [`super::ALL`].
+/// Checks that each PodNetworking rule has a unique name, and selects every pod only through
+/// `match_all` (invariant E4).
 pub(super) fn whole(ledger: &Ledger) -> Result<(), Violation> {
     let mut names = BTreeSet::new();
     for rule in ledger.pod_networkings() {

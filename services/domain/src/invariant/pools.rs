@@ -1,10 +1,11 @@
-//! Node pools: E3.
+//! The invariant for node pools (E3).
 
 use super::{Violation, violation};
 use crate::ledger::Ledger;
 use crate::row::{AddressState, Node, NodePool, UNKNOWN_PARAMETERS};
 
-/// E3: see [`super::ALL`].
+/// Checks that each node in a pool has a vSwitch in its zone, and uses only addresses that are on
+/// its ENIs (invariant E3).
 pub(super) fn on_enis_alone(ledger: &Ledger) -> Result<(), Violation> {
     for pool in ledger.node_pools() {
         if pool.idle.min > pool.idle.max {
@@ -39,7 +40,9 @@ fn in_its_zone(ledger: &Ledger, node: &Node, pool: &NodePool) -> Result<(), Viol
     }
 }
 
-/// What a node's word brought in after a recovery is as the node says. Its ENI may have no row until the audit has adopted it.
+/// Checks that the node's assigned and pre-allocated addresses are on its ENIs. Imported and
+/// recovered allocations are exempt. After a recovery, an ENI may also lack a row until the audit
+/// has adopted it.
 fn on_its_enis(ledger: &Ledger, node: &Node) -> Result<(), Violation> {
     let ours = |eni: &Option<_>| {
         eni.as_ref().is_some_and(|id| {

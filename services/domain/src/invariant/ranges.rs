@@ -1,11 +1,12 @@
-//! Where addresses may lie: A16, A17.
+//! Invariants about the address ranges of vSwitches (A16 and A17).
 
 use super::{Violation, violation};
 use crate::address::{Family, address};
 use crate::ledger::Ledger;
 use crate::row::Allocation;
 
-/// A16: every row lies in a vSwitch and is not excluded; an allocation has each family of its vSwitch once, IPv4 first.
+/// Checks that every recorded address is inside a vSwitch and not excluded (invariant A16). Each
+/// allocation must also have one address for each IP family of its vSwitch, with IPv4 first.
 pub(super) fn in_range(ledger: &Ledger) -> Result<(), Violation> {
     for (number, _) in ledger.addresses.span((0, u128::MAX)) {
         let address = address(number);
@@ -47,7 +48,8 @@ fn complete(ledger: &Ledger, row: &Allocation) -> Result<(), Violation> {
     }
 }
 
-/// A17: sorted by their beginnings, each subnet ends before the next begins, and each is found by its addresses.
+/// Checks that no two subnets overlap, and that the index by address finds each of them (invariant
+/// A17).
 pub(super) fn disjoint(ledger: &Ledger) -> Result<(), Violation> {
     let subnets = ledger
         .vswitches()

@@ -1,11 +1,12 @@
-//! After a restore: A2.
+//! The invariant that protects running pods' addresses after a restore (A2).
 
 use super::{Violation, violation};
 use crate::event::EventGroup;
 use crate::ledger::Ledger;
 use crate::row::{Change, Phase};
 
-/// A2: what lives by its node's word is given to nobody else, and every stray is found by its addresses.
+/// Checks that the addresses of strays (reported sandboxes that did not fit the restored ledger)
+/// are not available to new pods (invariant A2). Each stray must also be in the index by address.
 pub(super) fn strays_are_kept(ledger: &Ledger) -> Result<(), Violation> {
     for stray in ledger.strays() {
         for address in &stray.addresses {
@@ -35,8 +36,8 @@ pub(super) fn strays_are_kept(ledger: &Ledger) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A2: while a recovery is open, no address is given out: what was not bound stays unbound, but by its node's word; and
-/// nothing becomes free, but a node's warm address by that node's word. `before` is the ledger before the group.
+/// Checks that a command assigned no address while a recovery was open (invariant A2). The recovery
+/// itself and the nodes' reports are exempt. `before` is the ledger before the command.
 pub fn nothing_given_out(before: &Ledger, group: &EventGroup) -> Result<(), Violation> {
     if !before.is_recovering() || matches!(group.cause, "confirm-node" | "recover") {
         return Ok(());

@@ -1,11 +1,12 @@
-//! References between rows: A20.
+//! The invariant for references between rows (A20).
 
 use super::{Violation, violation};
 use crate::ledger::Ledger;
 use crate::reference;
 use crate::row::{EniState, Record};
 
-/// A20: see [`super::ALL`]. An ENI that is being deleted needs no other repair.
+/// Checks that everything that a row refers to exists (invariant A20). ENIs that are being deleted
+/// are skipped, because they need no further repair.
 pub(super) fn none_dangles(ledger: &Ledger) -> Result<(), Violation> {
     let is_leaving =
         |row: &Record| matches!(row, Record::Eni(eni) if eni.state == EniState::Leaving);

@@ -1,4 +1,4 @@
-//! What sessions prove, and what not: A10.
+//! The invariant about reboots, and about what an expired session proves (A10).
 
 use super::{Violation, violation};
 use crate::event::EventGroup;
@@ -6,7 +6,8 @@ use crate::ledger::Ledger;
 use crate::row::{Allocation, Change, ClaimState};
 use std::sync::Arc;
 
-/// A10, of one state: a session is in a boot that is not over, and nothing of an ended boot lives there.
+/// Checks that no session or allocation belongs to one of its node's previous boots (invariant
+/// A10).
 pub(super) fn of_living_boots(ledger: &Ledger) -> Result<(), Violation> {
     for session in ledger.sessions_from(crate::id::NodeId(0)) {
         let (node, boot) = (session.node, &session.boot);
@@ -30,9 +31,9 @@ pub(super) fn of_living_boots(ledger: &Ledger) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A10, of one step: the end of a session frees nothing, and a static address passes from a living sandbox to one on another
-/// node only if the end of the old node's session proves that it is silent. A node's own word after a recovery needs no proof,
-/// and neither does the step to the other sandbox of a migrating virtual machine.
+/// Checks one command against invariant A10. Expiring a session must free nothing. A static address
+/// may move directly to another node only if the old node's expired session proves that it is
+/// blocked there. Nodes' reports after a recovery and live migrations are exempt.
 pub fn handed_over(before: &Ledger, group: &EventGroup) -> Result<(), Violation> {
     let is_use =
         |change: &Change| matches!(change, Change::Address { .. } | Change::Allocation { .. });

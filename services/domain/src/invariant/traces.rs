@@ -1,4 +1,5 @@
-//! Rules about what one command changed: A3 by the table of transitions, A6 and A7 for a DEL, A11 by time.
+//! Invariants about the changes that one command made: allowed state transitions (A3), the effect
+//! of a DEL (A6 and A7), and the delay before an address is reused (A11).
 
 use super::{Violation, violation};
 use crate::command::{Header, Proposal, Release};
@@ -7,7 +8,8 @@ use crate::id::NodeId;
 use crate::ledger::Ledger;
 use crate::row::{AddressState, BOUND_AHEAD, Change, ClaimPhase, Phase, allowed, claim_allowed};
 
-/// A3: addresses and claims go only the ways of their tables, and a held address is bound by its own claim only.
+/// Checks that addresses and claims made only allowed state transitions, and that a static address
+/// was assigned only through its own claim (invariant A3).
 pub fn steps_allowed(group: &EventGroup) -> Result<(), Violation> {
     for change in &group.changes {
         claim_step_allowed(change, group.cause)?;
@@ -68,7 +70,8 @@ fn claim_step_allowed(change: &Change, cause: &str) -> Result<(), Violation> {
     )
 }
 
-/// A11: no address leaves its rest before its time, in ledger time.
+/// Checks that no released or temporarily withheld address was reused before its waiting period
+/// ended (invariant A11).
 pub fn cooled_down(group: &EventGroup) -> Result<(), Violation> {
     for change in &group.changes {
         if let Change::Address {
@@ -78,13 +81,14 @@ pub fn cooled_down(group: &EventGroup) -> Result<(), Violation> {
             after,
             ..
         } = change
-            // With its ENI it leaves a dead node, and rests once more when both are gone.
+            // The address may keep waiting, or leave a dead node together with its ENI. In the
+            // second case, its waiting period restarts afterwards.
             && !matches!(Phase::of(after.as_ref()), Phase::Cooling | Phase::Releasing)
-            // Its node says that it lives there: it was given out before, by the cluster that was restored.
+            // A node's report after a recovery may show that a pod already had the address.
             && group.cause != "confirm-node"
-            // The pod that had it asks for it again, and its old link is gone.
+            // The pod that had the address may request it again once its old interface is gone.
             && group.cause != "reclaim"
-            // Nobody gets it by that.
+            // Withholding the address does not give it to any pod.
             && group.cause != "withhold"
             && group.ledger_time_ms < *until_ms
         {
@@ -100,7 +104,8 @@ pub fn cooled_down(group: &EventGroup) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A6: a DEL that was applied changes nothing when it comes once more.
+/// Checks that repeating a DEL changes nothing (invariant A6). `after` is the ledger after the
+/// first DEL.
 pub fn released_once(after: &Ledger, del: &Proposal) -> Result<(), Violation> {
     let header = Header {
         ledger_time_ms: after.ledger_time_ms(),
@@ -123,8 +128,9 @@ pub fn released_once(after: &Ledger, del: &Proposal) -> Result<(), Violation> {
     }
 }
 
-/// A7: what a DEL ends is the sandbox that it names, in the bind that it names, on its node, and not one that was invoked
-/// later. What was bound ahead for that sandbox, and never asked for, ends with it.
+/// Checks that a DEL released only the allocation that it refers to (invariant A7). The interface,
+/// generation and node must match, and the ADD must not be newer than the DEL. Interfaces of the
+/// same sandbox that got addresses in advance may be released too.
 pub fn released_its_own(del: &Release, group: &EventGroup) -> Result<(), Violation> {
     for change in &group.changes {
         let Change::Allocation {
