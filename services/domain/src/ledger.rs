@@ -1,4 +1,5 @@
-//! The ledger: the replicated truth. Commands are decided against it, and only installed changes alter it.
+//! The ledger's in-memory state, which every replica has. Commands are checked against it, and it
+//! changes only when their changes are installed.
 
 mod acknowledgements;
 pub(crate) mod addresses;
@@ -57,10 +58,12 @@ use crate::version::MACHINES;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Members' clocks differ by less. So much the wall time does not go back, and the history is in order through changes of the leader.
+/// The assumed maximum difference between the servers' wall clocks. The ledger ignores backward
+/// steps up to this size, so that the history's timestamps stay in order when the leader changes.
 pub const CLOCKS_DIFFER_MS: u64 = 5_000;
 
-/// All rows with their indexes. A clone shares everything and takes well under a millisecond.
+/// All rows of the ledger, with their indexes. Cloning takes well under a millisecond, because a
+/// clone shares its data with the original.
 #[derive(Clone, Debug)]
 pub struct Ledger {
     cluster: ClusterId,
@@ -86,61 +89,63 @@ pub struct Ledger {
     pub(crate) requests: requests::Requests,
     members: Arc<BTreeMap<MemberId, Arc<Member>>>,
     pub(crate) recoveries: recovery::Recoveries,
-    /// No row that [`Self::copy`] reads has changed after this revision. Replicas differ in it, so no decision may read it.
+    /// The last revision that may have changed the result of [`Self::copy`]. It can differ between
+    /// replicas, so no command may depend on it.
     copy_changed_at: Revision,
-    /// The bytes of a group while it is hashed; kept to be used again.
+    /// A reusable buffer for hashing event groups.
     scratch: Vec<u8>,
 }
 
-/// What an entry did: an answer per command, in order, and a group per command that changed something; of several binds in one command a
-/// group for each.
+/// The result of applying one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
-    /// In the order of the proposals.
+    /// One answer for each proposed command, in the same order.
     pub answers: Vec<Answer>,
-    /// In the order of their revisions.
+    /// The event groups for the history, ordered by revision. A command produces none if it changes
+    /// nothing, and several if it has several steps.
     pub groups: Vec<EventGroup>,
 }
 
-/// A history or a snapshot that does not make a ledger.
+/// An error in a history or a snapshot that prevents building a ledger from it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A group is missing, or one came twice.
+    /// An event group is missing or duplicated.
     #[error("the history has a gap or a duplicate: revision {found} follows revision {revision}")]
     Gap {
-        /// Where the history ends.
+        /// The last revision that was replayed.
         revision: Revision,
-        /// Which group came.
+        /// The revision of the group that came next.
         found: Revision,
     },
-    /// A group is not the one that was made.
+    /// An event group does not match its hash, so it was damaged or modified.
     #[error(
         "revision {0} of the history does not match its hash chain: the history is damaged or was modified"
     )]
     Chain(Revision),
-    /// The first record is not a header, or a second one came.
+    /// The snapshot does not begin with a header, or has a second header.
     #[error("the ledger snapshot is damaged: its header is missing or repeated")]
     Header,
-    /// The records are of a form that this version does not know.
+    /// This release does not support the snapshot's format version.
     #[error(
         "the snapshot has state version {found}, but this release reads only {oldest} to {newest}; use the release that wrote it"
     )]
     StateVersion {
         found: u32,
-        /// The oldest that this program reads.
+        /// The oldest format version that this release reads.
         oldest: u32,
         newest: u32,
     },
-    /// The records are of another form than their header says.
+    /// The snapshot's records do not match the format version in its header.
     #[error(
         "the snapshot is inconsistent: its header has state version {version}, but it contains {what}"
     )]
     Form {
-        /// What its header says.
+        /// The format version in the header.
         version: u32,
         what: &'static str,
     },
-    /// A record that no ledger can have written, such as an address without its vSwitch.
+    /// The snapshot has a record that no ledger can have written, such as an address without its
+    /// vSwitch.
     #[error("the snapshot is damaged: {row} refers to a record that is missing")]
     Dangling { row: String },
 }
@@ -148,7 +153,7 @@ pub enum Error {
 // === impl Ledger ===
 
 impl Ledger {
-    /// A cluster's ledger before the first command.
+    /// Creates the empty ledger of a new cluster.
     pub fn new(cluster: ClusterId) -> Self {
         Self {
             cluster,
@@ -179,8 +184,8 @@ impl Ledger {
         }
     }
 
-    /// Applies one entry: its commands in order, each all-or-nothing. The same entries give the same answers,
-    /// groups and state on every replica.
+    /// Applies the commands of one log entry in order, each atomically. The same entries produce
+    /// the same answers, events and state on every replica.
     pub fn apply(&mut self, header: &Header, proposals: Vec<Proposal>) -> Applied {
         self.pass_time(header.ledger_time_ms, header.wall_time_ms);
         let mut applied = Applied {
@@ -209,7 +214,9 @@ impl Ledger {
         applied
     }
 
-    /// Up to cluster version 4 the wall time only grew: one clock that was ahead for a moment was ahead for good.
+    /// Advances the ledger's clocks to the times of a log entry. From cluster version 5 on, the
+    /// wall time can go back by more than `CLOCKS_DIFFER_MS`. Before that, a clock that was briefly
+    /// ahead left the ledger's wall time ahead too.
     fn pass_time(&mut self, ledger_time_ms: u64, wall_time_ms: u64) {
         self.ledger_time_ms = self.ledger_time_ms.max(ledger_time_ms);
         let goes_back = self.cluster_row.version >= MACHINES
@@ -220,7 +227,8 @@ impl Ledger {
         };
     }
 
-    /// Of a history or a snapshot, which have what was decided.
+    /// Sets the clocks from an event or a snapshot. The wall time is taken unchanged, because it
+    /// was already adjusted when it was recorded.
     fn set_time(&mut self, ledger_time_ms: u64, wall_time_ms: u64) {
         self.ledger_time_ms = self.ledger_time_ms.max(ledger_time_ms);
         self.wall_time_ms = wall_time_ms;
@@ -251,13 +259,14 @@ impl Ledger {
         }
     }
 
-    /// The next one; a recovery skips some.
+    /// Returns the revision that the command gets if it changes something. A recovery skips many
+    /// revisions.
     fn next_revision(&self, command: &Command) -> Revision {
         let skipped = match command {
             Command::Recover(recover) => recover.revision_jump,
             _ => 0,
         };
-        // What would not fit is refused.
+        // Saturating is safe here, because a recovery with too large a jump is refused later.
         Revision(self.revision.0.saturating_add(skipped).saturating_add(1))
     }
 
@@ -287,7 +296,8 @@ impl Ledger {
         group
     }
 
-    /// Installs one group of a history (H2): its revision must be the next, and it must hash to its chain (H3).
+    /// Replays one event group from the history. Returns an error unless it has the next revision
+    /// and matches the hash chain.
     pub fn replay(&mut self, group: &EventGroup) -> Result<(), Error> {
         if !group.follows(self.revision) {
             let (revision, found) = (self.revision, group.revision);

@@ -1,4 +1,4 @@
-//! Acknowledgements by finding.
+//! Stores the acknowledgements of problems that `berthctl check` reports, by problem ID.
 
 use super::Ledger;
 use crate::id::FindingId;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub(super) type Acknowledgements = Arc<BTreeMap<FindingId, Arc<Acknowledgement>>>;
 
 impl Ledger {
-    /// Some may have ended.
+    /// Returns all acknowledgements, including expired ones that have not been deleted yet.
     pub fn acknowledgements(&self) -> &BTreeMap<FindingId, Arc<Acknowledgement>> {
         &self.acknowledgements
     }

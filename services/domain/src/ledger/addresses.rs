@@ -1,4 +1,5 @@
-//! Every address that has a row, in order, with its state in sixteen bytes, and those that cool by time.
+//! Stores the state of every address that has a row, in address order and in 16 bytes each. It also
+//! has the queue of addresses that are waiting to become free.
 
 use super::slab::Slab;
 use super::sorted::Sorted;
@@ -6,7 +7,8 @@ use crate::id::{ClaimId, NodeId, Revision};
 use crate::row::{AddressState, Phase};
 use std::sync::Arc;
 
-/// An [`AddressState`] as it is kept: a bound one names the slot of its attachment.
+/// The compact in-memory form of an [`AddressState`]. An assigned address stores the slot number of
+/// its allocation instead of the allocation's key.
 #[derive(Clone, Debug)]
 pub(crate) enum Place {
     Free {
@@ -25,25 +27,30 @@ pub(crate) enum Place {
     Held {
         claim: ClaimId,
     },
-    /// Whatever names an ENI, or is rare.
+    /// Any other state, such as one that includes an ENI or is rare.
     Other(Arc<AddressState>),
 }
 
-/// All used addresses of all vSwitches; CIDRs never overlap, so an address alone is the key.
+/// The states of the addresses in all vSwitches. CIDRs never overlap, so the address alone is the
+/// key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Addresses {
-    /// Number without its last bits → slot.
+    /// Maps a block number (the address divided by `BLOCK`) to the block's slot in `rows`.
     blocks: Sorted<u128, u32>,
     rows: Slab<Block, BLOCKS_SHARED>,
     length: usize,
-    /// (until, address). Also those for which a host on a link answers.
+    /// The addresses that become free at a set time, as (time, address). These are recently
+    /// released addresses, and those for which an unknown host answered.
     cooling: Sorted<(u64, u128), (), CHUNK_DUE>,
 }
 
-/// Neighbours, half a kilobyte: addresses are given out one after the other.
+/// The number of consecutive addresses that are stored together, in half a kilobyte. Blocks are
+/// well filled, because addresses are assigned in sequence.
 const BLOCK: usize = 32;
+/// The number of address blocks in each segment that clones of the ledger share.
 const BLOCKS_SHARED: usize = 128;
-/// Only the two ends of a queue change, and longer chunks make fewer to share.
+/// The chunk size for expiry queues. It can be large because only the two ends of a queue change,
+/// and larger chunks make cloning cheaper.
 pub(super) const CHUNK_DUE: usize = 256;
 
 #[derive(Clone, Debug)]
@@ -55,7 +62,8 @@ struct Block {
 // === impl Place ===
 
 impl Place {
-    /// `slot` is asked for a bound state only.
+    /// Converts a state into its compact form. `slot` is called only for an assigned address, and
+    /// returns its allocation's slot.
     pub(crate) fn of(state: &AddressState, slot: impl FnOnce() -> Option<u32>) -> Option<Self> {
         Some(match state {
             AddressState::Free { since } => Self::Free { since: *since },
@@ -87,7 +95,7 @@ impl Place {
         }
     }
 
-    /// The node on which the address stands, if it stands on one.
+    /// Returns the node that the address is on, if any.
     pub(crate) fn node(&self) -> Option<NodeId> {
         match self {
             Self::Idle { node } | Self::Bound { node, .. } => Some(*node),
@@ -145,7 +153,8 @@ impl Addresses {
         self.length
     }
 
-    /// Puts an address's new place; what it was comes back. None = never used.
+    /// Sets an address's state, and returns the previous state. `None` means that the address has
+    /// no row.
     pub(crate) fn set(&mut self, number: u128, after: Option<Place>) -> Option<Place> {
         let until_ms = after.as_ref().and_then(Place::until_ms);
         let before = self.put(number, after);
@@ -190,7 +199,7 @@ impl Addresses {
         before
     }
 
-    /// Those in a span, in order.
+    /// Iterates in order over the addresses from `first` to `last` (inclusive) that have a row.
     pub(crate) fn span(&self, (first, last): (u128, u128)) -> impl Iterator<Item = (u128, &Place)> {
         let blocks = self.blocks.from(block_of(first).0);
         let rows = blocks.filter_map(|(block, slot)| Some((block, self.rows.get(*slot)?)));
@@ -204,7 +213,8 @@ impl Addresses {
         .take_while(move |(number, _)| *number <= last)
     }
 
-    /// Cooling ones, and those for which a host on a link answers, the first due first: (until, address).
+    /// Iterates over the addresses that become free at a set time, as (time, address), earliest
+    /// first.
     pub(crate) fn cooling(&self) -> impl Iterator<Item = (u64, u128)> {
         self.cooling.iter().map(|(due, ())| due)
     }

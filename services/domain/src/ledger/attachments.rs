@@ -1,4 +1,5 @@
-//! Attachments by key: the allocation, the tombstone of an earlier DEL, or both; and allocations by pod.
+//! Stores each pod interface's allocation, the tombstone of its last DEL, or both. Allocations can
+//! also be looked up by pod name and pod UID.
 
 use super::addresses::CHUNK_DUE;
 use super::index::{Index, hash};
@@ -8,12 +9,13 @@ use crate::id::{AttachmentKey, ClusterName, Namespace, PodName, PodUid};
 use crate::row::{Allocation, Tombstone};
 use std::sync::Arc;
 
-/// What is known of one key. One pointer, so that a page of them is copied quickly.
+/// The allocation and tombstone of one pod interface. Each variant holds only a pointer, so that
+/// copying many of them is fast.
 #[derive(Clone, Debug)]
 pub(crate) enum Attachment {
     Live(Arc<Allocation>),
     Gone(Arc<Tombstone>),
-    /// Bound again after a DEL.
+    /// The interface got a new allocation after a DEL, so it has both.
     Again(Arc<(Arc<Allocation>, Tombstone)>),
 }
 
@@ -23,7 +25,7 @@ pub(crate) struct Attachments {
     pub(super) by_key: Index,
     pub(super) by_pod: Index,
     pub(super) by_uid: Index,
-    /// (expires, hash of the key, slot).
+    /// The tombstones in order of expiry, as (expiry time, hash of the key, slot).
     tombstones: Sorted<(u64, u64, u32), (), CHUNK_DUE>,
     live: usize,
 }
@@ -48,7 +50,8 @@ pub(super) fn uid_hash(cluster: &ClusterName, uid: &PodUid) -> u64 {
 // === impl Ledger ===
 
 impl super::Ledger {
-    /// All allocations as they lie in memory, which is the fastest way to count them. The order differs between replicas.
+    /// Iterates over all allocations in storage order, which is the fastest way to count them. The
+    /// order differs between replicas.
     pub fn allocations_unordered(&self) -> impl Iterator<Item = &Arc<Allocation>> {
         self.attachments
             .iter()
@@ -98,7 +101,8 @@ impl Attachment {
 // === impl Attachments ===
 
 impl Attachments {
-    /// A snapshot's rows are only looked up by key while they load, so the other indexes can wait.
+    /// Turns bulk loading on or off for the indexes by pod. They can be built lazily while a
+    /// snapshot loads, because rows are then looked up only by key.
     pub(super) fn set_bulk_load(&mut self, is_on: bool) {
         self.by_pod.set_bulk_load(is_on);
         self.by_uid.set_bulk_load(is_on);
@@ -130,12 +134,13 @@ impl Attachments {
         self.rows.get(self.slot(key)?)
     }
 
-    /// All, in an order that means nothing.
+    /// Iterates over all entries with their slots, in arbitrary order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &Attachment)> {
         self.rows.iter()
     }
 
-    /// Puts or ends an allocation; the slot and what was there before come back.
+    /// Stores or removes an interface's allocation. Returns the interface's slot and its previous
+    /// allocation.
     pub(crate) fn set_allocation(
         &mut self,
         key: &Arc<AttachmentKey>,
@@ -157,7 +162,7 @@ impl Attachments {
         (slot, before)
     }
 
-    /// Puts or forgets a tombstone.
+    /// Stores or removes an interface's tombstone.
     pub(crate) fn set_tombstone(&mut self, key: &Arc<AttachmentKey>, after: Option<Tombstone>) {
         let hash = key_hash(key);
         let found = self.slot_hashed(key, hash);
@@ -199,7 +204,7 @@ impl Attachments {
     fn know_pod(&mut self, slot: u32, allocation: &Allocation) {
         let Allocation { key, pod, .. } = allocation;
         self.live += 1;
-        // Sandboxes without a name would all be neighbours.
+        // Do not index sandboxes without a pod name, because they would all have the same hash.
         if !pod.name.as_bytes().is_empty() {
             let hash = pod_hash(&key.cluster, &pod.namespace, &pod.name);
             self.by_pod.insert(hash, slot);
@@ -212,7 +217,7 @@ impl Attachments {
     fn forget_pod(&mut self, slot: u32, allocation: &Allocation) {
         let Allocation { key, pod, .. } = allocation;
         self.live -= 1;
-        // Sandboxes without a name would all be neighbours.
+        // Sandboxes without a pod name are not in the index.
         if !pod.name.as_bytes().is_empty() {
             let hash = pod_hash(&key.cluster, &pod.namespace, &pod.name);
             self.by_pod.remove(hash, slot);
@@ -222,7 +227,8 @@ impl Attachments {
         }
     }
 
-    /// The allocations of a pod's name, in an order that means nothing. The empty name is nobody's.
+    /// Returns the allocations of the pods with this name, in arbitrary order. An empty name
+    /// matches nothing.
     pub(crate) fn of_pod(
         &self,
         cluster: &ClusterName,
@@ -235,7 +241,7 @@ impl Attachments {
         })
     }
 
-    /// The allocations of a pod's uid, in an order that means nothing.
+    /// Returns the allocations of the pod with this UID, in arbitrary order.
     pub(crate) fn of_uid(
         &self,
         cluster: &ClusterName,
@@ -253,7 +259,7 @@ impl Attachments {
         slots.filter_map(|slot| self.rows.get(slot)?.allocation())
     }
 
-    /// Tombstones, the first to expire first: (expires, hash of the key, slot).
+    /// Iterates over the tombstones in order of expiry, as (expiry time, hash of the key, slot).
     pub(crate) fn tombstones(&self) -> impl Iterator<Item = (u64, u64, u32)> {
         self.tombstones.iter().map(|(due, ())| due)
     }

@@ -1,4 +1,4 @@
-//! BGP peers by name.
+//! Stores the BGP peers by name.
 
 use super::Ledger;
 use crate::id::BgpPeerName;
@@ -9,12 +9,12 @@ use std::sync::Arc;
 pub(super) type BgpPeers = Arc<BTreeMap<BgpPeerName, Arc<BgpPeer>>>;
 
 impl Ledger {
-    /// Sorted by name.
+    /// Returns all BGP peers, sorted by name.
     pub fn bgp_peers(&self) -> impl Iterator<Item = &Arc<BgpPeer>> {
         self.bgp_peers.values()
     }
 
-    /// The one with this name.
+    /// Returns the BGP peer with this name.
     pub fn bgp_peer(&self, name: &BgpPeerName) -> Option<&Arc<BgpPeer>> {
         self.bgp_peers.get(name)
     }

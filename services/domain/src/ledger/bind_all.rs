@@ -1,8 +1,10 @@
-//! Several binds of one command. Each is decided by the ledger that those before it have made, and none stays if one is refused.
+//! Applies an ADD for several interfaces atomically. Each bind sees the result of the previous
+//! ones, and all are rolled back if one is refused.
 //!
-//! So no two of them get one address, one claim or a node's last room, and no rule has to be written a second time for that. Each is
-//! an event group with a revision of its own: generations and claims' ids are revisions, and a bind's must be nobody else's. Nothing
-//! looks at the ledger between them, because an entry is applied as a whole.
+//! So the normal checks already prevent two binds from getting the same address, claim or remaining
+//! capacity. Each bind gets its own revision and event group, because generations and claim IDs are
+//! revisions and must be unique. Readers never see an intermediate state, because a log entry is
+//! applied as a whole.
 
 use super::Ledger;
 use crate::command::{Command, Proposal};
@@ -12,7 +14,7 @@ use crate::outcome::{Answer, Outcome, Refusal};
 // === impl Ledger ===
 
 impl Ledger {
-    /// Applies a [`Command::BindAll`]; its groups are added to `groups`.
+    /// Applies a [`Command::BindAll`], and appends its event groups to `groups`.
     pub(super) fn bind_all(&mut self, proposal: Proposal, groups: &mut Vec<EventGroup>) -> Answer {
         let (fit, _) = self.apply_one(proposal.clone());
         let Proposal {
@@ -29,7 +31,7 @@ impl Ledger {
         if fit.result.is_err() {
             return fit;
         }
-        // Shares everything: what is written from here on is laid over it.
+        // Save the ledger for a rollback. The clone is cheap, because it shares all data.
         let (before, made) = (self.clone(), groups.len());
         let mut bound = Vec::with_capacity(all.binds.len());
         for bind in all.binds {

@@ -1,4 +1,5 @@
-//! Claim templates by name, one for each workload that has static addresses for pods without names that come back.
+//! Stores the claim templates by name. A template provides static addresses for a workload whose
+//! pods get a new name each time.
 
 use super::Ledger;
 use crate::id::ClaimTemplateName;
@@ -15,7 +16,7 @@ impl Ledger {
         self.claim_templates.get(name)
     }
 
-    /// All, by name.
+    /// Returns all claim templates, sorted by name.
     pub fn claim_templates(&self) -> impl ExactSizeIterator<Item = &Arc<ClaimTemplate>> {
         self.claim_templates.values()
     }

@@ -1,4 +1,4 @@
-//! Claims by id and by name, and those with a time at which their policy fires.
+//! Stores the claims, with indexes by ID, name, address, namespace and expiry time.
 
 use super::index::{Index, hash};
 use super::slab::Slab;
@@ -15,17 +15,18 @@ pub(crate) struct Claims {
     rows: Slab<Arc<Claim>>,
     by_id: Sorted<ClaimId, u32>,
     by_name: Index,
-    /// By the number of each of their addresses.
+    /// Maps each static address, as a number, to its claim.
     by_address: Sorted<u128, ClaimId>,
-    /// (release at, claim).
+    /// The claims whose TTL is running, as (expiry time, claim).
     due: Sorted<(u64, ClaimId), ()>,
-    /// (hash of cluster and namespace, claim): names are too long to stand in a second index.
+    /// The claims by namespace, as (hash of cluster and namespace, claim). It uses a hash because
+    /// the names are too long to store in a second index.
     by_namespace: Sorted<(u64, ClaimId), ()>,
-    /// How many there are in each namespace that has some.
+    /// The number of claims in each namespace that has any.
     namespaces: Arc<BTreeMap<(ClusterName, Namespace), u32>>,
-    /// Somebody else has an address of these.
+    /// The claims whose address was taken by something else in the cloud.
     lost: Sorted<ClaimId, ()>,
-    /// The egress claims that have a selector.
+    /// The egress claims that have a pod selector.
     egress: Sorted<ClaimId, ()>,
 }
 
@@ -81,19 +82,19 @@ impl Claims {
         self.get(*self.by_address.get(&number(address))?)
     }
 
-    /// From an id on, in the order of their making.
+    /// Iterates over the claims whose ID is at least `id`, in order of ID.
     pub(crate) fn from(&self, id: ClaimId) -> impl Iterator<Item = &Arc<Claim>> {
         self.by_id
             .from(id)
             .filter_map(|(_, slot)| self.rows.get(*slot))
     }
 
-    /// The first due first: (release at, claim).
+    /// Iterates over the claims whose TTL is running, as (expiry time, claim), earliest first.
     pub(crate) fn due(&self) -> impl Iterator<Item = (u64, ClaimId)> {
         self.due.iter().map(|(due, ())| due)
     }
 
-    /// The namespaces in which there are some, and how many.
+    /// Returns each namespace that has claims, with the number of its claims.
     pub(crate) fn namespaces(
         &self,
     ) -> impl ExactSizeIterator<Item = (&(ClusterName, Namespace), &u32)> {
@@ -104,7 +105,7 @@ impl Claims {
         self.namespaces.get(namespace).copied().unwrap_or(0)
     }
 
-    /// Those of one namespace, in the order of their making.
+    /// Returns the claims of one namespace, in order of ID.
     pub(crate) fn of_namespace(
         &self,
         cluster: &ClusterName,
@@ -138,7 +139,7 @@ impl Claims {
         }
     }
 
-    /// Those of which somebody else has an address.
+    /// Returns the claims whose address was taken by something else in the cloud.
     pub(crate) fn lost(&self) -> impl Iterator<Item = &Arc<Claim>> {
         self.lost.iter().filter_map(|(id, ())| self.get(id))
     }
@@ -147,7 +148,7 @@ impl Claims {
         self.egress.iter().filter_map(|(id, ())| self.get(id))
     }
 
-    /// Puts or ends a claim.
+    /// Stores or removes a claim, and updates the indexes.
     pub(crate) fn set(&mut self, id: ClaimId, after: Option<Arc<Claim>>) {
         let slot = self.by_id.get(&id).copied();
         let before = match (slot, after.clone()) {

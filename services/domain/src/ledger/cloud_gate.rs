@@ -1,4 +1,5 @@
-//! Which ENIs a recovered ledger may change. It may be a drill's copy, whose rows name the ENIs of a living cluster.
+//! Decides which ENIs a recovered ledger may change. A backup may have been restored only as a
+//! drill, and its rows then refer to ENIs that the original cluster still uses.
 
 use super::Ledger;
 use crate::id::{EniNumber, NodeId, Revision};
@@ -8,22 +9,28 @@ use crate::version::INTEGRITY;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// By then the audits have corrected the rows that a recovery has brought back.
+/// For how long after a recovery the ledger's ENI rows are treated as possibly outdated. By then,
+/// the audits have corrected them.
 const RECENT_MS: u64 = 3_600_000;
 
-/// Each recovery closes the gate, except for the nodes that report. [`crate::command::NoteCloud::TakeOver`] opens it for all.
+/// Tracks which ENIs the ledger may change after a recovery. Each recovery closes the gate, except
+/// for the ENIs of nodes that report to this cluster. [`crate::command::NoteCloud::TakeOver`] opens
+/// it for all ENIs.
 ///
-/// The leader's actors follow the ledger with this copy. The ledger itself asks [`Ledger::may_change`].
+/// The leader's actors keep this view up to date from the applied changes. The ledger itself uses
+/// [`Ledger::may_change`].
 #[derive(Clone, Debug, Default)]
 pub struct CloudGate {
     recovery: Option<Arc<Recovery>>,
     is_closed: bool,
-    /// Nodes stay here after their removal, because their instances serve no other cluster.
+    /// The nodes that have reported since the last recovery. Removed nodes stay in the set, because
+    /// their instances serve no other cluster.
     reported: BTreeSet<NodeId>,
 }
 
 impl CloudGate {
-    /// The cause and the remedy for whatever the gate holds back.
+    /// The message that explains why a change to an ENI is blocked after a recovery, and what to
+    /// do.
     pub const CLOSED: &str = "since its recovery, this cluster changes only the ENIs of nodes whose agents have reported to it; start the \
         other nodes' agents, or stop their instances. If this is no drill and the original cluster is gone, run `berthctl recover take-over --original-is-gone`";
 
@@ -72,7 +79,8 @@ impl CloudGate {
         &self.reported
     }
 
-    /// Whether the last recovery is so recent at this ledger time that the rows may still be behind the cloud.
+    /// Returns true if the last recovery is so recent that the ledger's rows may not match the
+    /// cloud yet.
     pub fn may_be_behind(&self, now_ms: u64) -> bool {
         self.recovery
             .as_ref()
@@ -80,34 +88,40 @@ impl CloudGate {
             && !planted::has(Planted::OldRowsTrusted)
     }
 
-    /// See [`Recovery::inherits`].
+    /// Returns true if the ENI's row is older than the last recovery, and so may be out of date.
     pub fn inherits(&self, eni: EniNumber) -> bool {
         self.recovery.as_ref().is_some_and(|row| row.inherits(eni))
     }
 
-    /// See [`Ledger::may_change`].
+    /// Returns true if the ledger may change this ENI of the node, or create an ENI for the node if
+    /// `eni` is `None`.
     pub fn may_change(&self, node: NodeId, eni: Option<EniNumber>) -> bool {
         !self.is_closed || self.reported.contains(&node) || is_own(self.recovery.as_ref(), eni)
     }
 }
 
-/// Servers that recover in place are no copy, so they manage the ENIs that they make.
+/// Returns true if the last recovery was in place, and the ENI is newer than that recovery or yet
+/// to be created. A cluster that recovers in place is not a drill, so it may manage the ENIs that
+/// it creates.
 fn is_own(recovery: Option<&Arc<Recovery>>, eni: Option<EniNumber>) -> bool {
     recovery.is_some_and(|row| row.kind.is_in_place() && !eni.is_some_and(|eni| row.inherits(eni)))
 }
 
 impl Ledger {
-    /// See [`Recovery::last_loss`].
+    /// Returns the start of the last recovery that may have lost claims, if any.
     pub fn last_loss(&self) -> Option<Revision> {
         self.recovery()?.last_loss()
     }
 
-    /// Whether this ledger may change an ENI of this node, or without one, create an ENI for it.
+    /// Returns true if the ledger may change this ENI of the node, or create an ENI for the node if
+    /// `eni` is `None`. Only a recovery restricts that.
     pub fn may_change(&self, node: NodeId, eni: Option<EniNumber>) -> bool {
         self.has_taken_over() || self.has_reported(node) || is_own(self.recovery(), eni)
     }
 
-    /// Whether it may change all its ENIs. A cluster that an older release has recovered may, if it has started pods on ENIs since.
+    /// Returns true if the ledger may change all its ENIs, because it was never recovered or has
+    /// taken them over since. Before cluster version 10, starting a pod on an ENI after the
+    /// recovery counts as taking over.
     pub fn has_taken_over(&self) -> bool {
         let Some(recovery) = self.recovery() else {
             return true;
@@ -121,12 +135,14 @@ impl Ledger {
             .any(|row| row.generation.0 > recovery.began.0)
     }
 
-    /// Whether the node itself has spoken to this ledger since the last recovery. An administrator's confirmation does not count: in a
-    /// drill, the node still serves the original.
+    /// Returns true if the node itself has contacted this cluster since the last recovery. An
+    /// administrator's confirmation does not count, because in a restore drill the node still
+    /// serves the original cluster.
     pub fn has_reported(&self, node: NodeId) -> bool {
         self.session(node).is_some()
             || self.recovery().is_some_and(|recovery| {
-                // Before cluster version 10, only the adopted pods show a report.
+                // Before cluster version 10, reports were not recorded. Detect them by adopted
+                // pods, whose generations are in the range that the recovery skipped.
                 let adopted = recovery.follows.0 + 1..recovery.began.0;
                 self.node(node)
                     .is_some_and(|row| row.reported_in == Some(recovery.began))

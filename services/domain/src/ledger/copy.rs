@@ -1,4 +1,6 @@
-//! The copy: the rows that people declared, and that no node could report. It is a ledger without pods, so their churn leaves it as it is.
+//! Builds and loads the copy of the ledger that the operator stores in Kubernetes. The copy has the
+//! claims and settings, which no node could report after a loss of data. It omits pods, so that
+//! starting and stopping pods does not change it.
 
 use super::{Error, Ledger, Record, SnapshotHeader};
 use crate::id::{Generation, NodeId, Revision, SessionEpoch};
@@ -11,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Whether the change may alter the copy.
+/// Returns true if this change may affect the copy of the claims and settings.
 pub(super) fn is_affected_by(change: &Change) -> bool {
     match change {
         Change::Address { after, .. } => matches!(after, Some(AddressState::Held { .. })),
@@ -22,12 +24,14 @@ pub(super) fn is_affected_by(change: &Change) -> bool {
 }
 
 impl Ledger {
-    /// False if the copy is certainly what it was at this revision.
+    /// Returns false if the copy of the claims and settings has certainly not changed since this
+    /// revision.
     pub fn may_copy_differ_since(&self, revision: Revision) -> bool {
         self.copy_changed_at > revision
     }
 
-    /// The copy's records. The header comes first, and the vSwitches before the addresses.
+    /// Returns the records of the copy of the claims and settings. The header comes first, and
+    /// vSwitches come before their addresses.
     pub fn copy(&self) -> Vec<Record> {
         let mut rows = vec![Record::Header(self.header())];
         rows.extend(self.cluster_record());
@@ -57,7 +61,8 @@ impl Ledger {
         rows
     }
 
-    /// Adds the claims, their addresses, and the ENIs that carry those.
+    /// Appends the records for the claims, their addresses, and the ENIs that carry those
+    /// addresses.
     fn copy_claims(&self, rows: &mut Vec<Record>) {
         let mut enis = BTreeMap::new();
         for claim in self.claims() {
@@ -98,7 +103,9 @@ impl Ledger {
         }
     }
 
-    /// The copy has no jobs, so an ENI that moves counts as detached, and an address that moves as on no ENI.
+    /// Returns the ENI that carries a static address, as it should appear in the copy. The copy has
+    /// no cloud jobs, so a moving ENI appears as detached. An address that is moving between ENIs
+    /// has none.
     fn eni_carrying(&self, address: IpAddr) -> Option<Arc<Eni>> {
         let row = match self.address_state(address)? {
             AddressState::Bound { key, node, .. } => {
@@ -124,7 +131,8 @@ impl Ledger {
         }))
     }
 
-    /// Leaves out all that changes when the claim's pod restarts.
+    /// Returns the claim without the fields that change when its pod restarts, so that restarts do
+    /// not change the copy.
     fn without_holder(&self, claim: &Claim) -> Arc<Claim> {
         let mut row = claim.clone();
         if claim.had_a_holder() {
@@ -148,7 +156,8 @@ impl Ledger {
         Arc::new(row)
     }
 
-    /// Loads a copy. Claims that had a holder count as vacated at the copy's time.
+    /// Builds a ledger from a copy of the claims and settings. Claims that were in use are treated
+    /// as if their pod had ended when the copy was made.
     pub fn from_copy(records: impl IntoIterator<Item = Record>) -> Result<Self, Error> {
         let mut records = records.into_iter().peekable();
         let Some(Record::Header(header)) = records.peek().cloned() else {
@@ -162,14 +171,15 @@ impl Ledger {
         }))
     }
 
-    /// Whether both ledgers descend from one installation. Restores do not change that.
+    /// Returns true if both ledgers descend from the same installation, even through restores.
     pub fn is_related_to(&self, other: &Self) -> bool {
         let own = self.position();
         let other = other.position();
         own.first_cluster == other.first_cluster && own.founded_wall_ms == other.founded_wall_ms
     }
 
-    /// Whether this copy has changes that the other ledger lacks. A deposed leader's log can be longer, and yet end earlier.
+    /// Returns true if this copy has changes that the `other` ledger lacks. Revisions alone do not
+    /// decide that, because a deposed leader's log can be longer and still end at an earlier time.
     pub fn is_newer_than(&self, other: &Self) -> bool {
         let has_forked = self.cluster == other.cluster
             && self.chain != other.chain
@@ -177,7 +187,8 @@ impl Ledger {
         self.is_related_to(other) && (self.revision > other.revision || has_forked)
     }
 
-    /// This copy, with those pods and withheld addresses of an older ledger that still fit. Machines without agents cannot report theirs.
+    /// Adds the pods and withheld addresses of an older ledger to this copy, as far as they still
+    /// fit. This is needed because machines without an agent cannot report their pods.
     pub fn with_pods_of(mut self, older: &Self) -> Self {
         for record in older.records() {
             match &record {
@@ -208,7 +219,8 @@ impl Ledger {
                 .is_some_and(|row| !row.excludes(address))
     }
 
-    /// Pods on ENIs are left to their agents' reports, because the copy lacks most ENIs.
+    /// Returns true if an allocation from an older ledger still fits into this one. Pods on ENIs
+    /// never do, because the copy lacks most ENIs. Their agents report them instead.
     fn has_place_for(&self, pod: &Allocation) -> bool {
         let has_addresses = match pod.claim {
             Some(id) => self.claim(id).is_some_and(|claim| {
@@ -260,7 +272,9 @@ fn without_reports(node: &Node) -> Arc<Node> {
     Arc::new(row)
 }
 
-/// A recovery ends every session. The row still shows that the node has an agent, and whether that fences.
+/// Returns the session without the fields that change in normal operation, because a recovery ends
+/// every session anyway. The row still shows that the node has an agent, and whether that agent can
+/// fence.
 fn without_progress(session: &Session) -> Arc<Session> {
     Arc::new(Session {
         epoch: SessionEpoch(session.node.0),
@@ -273,7 +287,8 @@ fn without_progress(session: &Session) -> Arc<Session> {
 }
 
 fn start_waiting(claim: &mut Claim, header: &SnapshotHeader) {
-    // An older generation would let an old sandbox's report, or a later template, end the claim.
+    // Raise the generation to the copy's revision. With an older one, a report of an old sandbox or
+    // a newer claim template could delete the claim.
     if claim.was_ever_used() {
         claim.generation = Generation(header.revision.0);
     }

@@ -1,46 +1,47 @@
-//! How many addresses of a vSwitch are in each state, per family. They always add up to its size (A9).
+//! Counts a vSwitch's addresses by state and IP family. The counts always add up to the subnet's
+//! size (invariant A9).
 
 use crate::address::Family;
 use crate::row::Phase;
 use std::fmt;
 
-/// One family of one vSwitch, every state counted.
+/// The number of addresses in each state, for one IP family of one vSwitch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FamilyCounts {
-    /// All addresses of the subnet.
+    /// The total number of addresses in the subnet.
     pub size: u128,
-    /// Available at once: used before and free again, or never used.
+    /// The addresses that are available now, whether or not they were used before.
     pub free: u128,
-    /// Those of `free` that were never used.
+    /// The part of `free` that has no row, usually because it was never used.
     pub never_used: u128,
-    /// A cloud call assigns them.
+    /// The addresses that a cloud job is adding to an ENI.
     pub reserved: u128,
-    /// Warm, each on some node.
+    /// The addresses that are pre-allocated to nodes.
     pub idle: u128,
-    /// Held by live sandboxes.
+    /// The addresses that are assigned to pods.
     pub bound: u128,
-    /// Resting.
+    /// The addresses that were released recently, and cannot be reused yet.
     pub cooling: u128,
-    /// A cloud call takes them away.
+    /// The addresses that a cloud job is removing from an ENI.
     pub releasing: u128,
-    /// Kept for claims without a sandbox.
+    /// The static addresses that no pod currently uses.
     pub held: u128,
-    /// Kept for claims whose old holder is not proven gone.
+    /// The static addresses that a pod reported after a restore may still use.
     pub disputed: u128,
-    /// Perhaps in use.
+    /// The addresses that are withheld because a pod may still use them, typically after a restore.
     pub quarantined: u128,
-    /// Somebody else's.
+    /// The addresses that something outside Berth uses.
     pub foreign: u128,
-    /// Never given out.
+    /// The addresses in excluded or reserved ranges.
     pub excluded: u128,
 }
 
-/// Both families of one vSwitch; a family that it has not is none.
+/// The address counts of one vSwitch, for each of its IP families.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// IPv4.
+    /// The IPv4 counts, or `None` if the vSwitch has no IPv4 subnet.
     pub ipv4: Option<FamilyCounts>,
-    /// IPv6.
+    /// The IPv6 counts, or `None` if the vSwitch has no IPv6 subnet.
     pub ipv6: Option<FamilyCounts>,
 }
 
@@ -61,7 +62,8 @@ impl Counts {
         }
     }
 
-    /// While a recovery is open: what is free, warm or resting may be in use.
+    /// Returns the counts as they apply during a recovery. Free, pre-allocated and recently
+    /// released addresses count as quarantined, because pods may be using them.
     pub(crate) fn quarantined(mut self) -> Self {
         for family in [&mut self.ipv4, &mut self.ipv6].into_iter().flatten() {
             let unsure = [&mut family.free, &mut family.idle, &mut family.cooling];
@@ -71,14 +73,15 @@ impl Counts {
         self
     }
 
-    /// The families that are there, IPv4 first.
+    /// Iterates over the vSwitch's IP families with their counts, IPv4 first.
     pub fn families(&self) -> impl Iterator<Item = (Family, &FamilyCounts)> {
         Family::ALL
             .into_iter()
             .filter_map(|family| Some((family, self.family(family)?)))
     }
 
-    /// The counts as a refusal shows them: "of 4 IPv4 addresses, 1 is assigned to pods and 3 are excluded".
+    /// Describes the counts for an error message, as in "of 4 IPv4 addresses, 1 is assigned to pods
+    /// and 3 are excluded".
     pub fn summary(&self) -> String {
         let families: Vec<String> = self
             .families()
@@ -88,7 +91,8 @@ impl Counts {
     }
 }
 
-/// Every state by name, in short: "ipv4 size 256: free 3, bound 250, ..."; states with none are left out.
+/// Formats the counts briefly, as in "ipv4 size 256: free 3, bound 250, ...". States without
+/// addresses are omitted.
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (place, (family, counts)) in self.families().enumerate() {
@@ -102,7 +106,8 @@ impl fmt::Display for Counts {
 // === impl FamilyCounts ===
 
 impl FamilyCounts {
-    /// A new subnet: all free and never used but the excluded.
+    /// Creates the counts for a new subnet, in which all addresses are free except the excluded
+    /// ones.
     pub(crate) fn new(size: u128, excluded: u128) -> Self {
         let never_used = size.saturating_sub(excluded);
         Self {
@@ -114,7 +119,8 @@ impl FamilyCounts {
         }
     }
 
-    /// Every state with its name, in the order of the life of an address. `never used` is a part of `free`, not one of them.
+    /// Returns the name and count of each state, in life-cycle order. `never_used` is not listed,
+    /// because it is a part of `free`.
     pub fn states(&self) -> [(&'static str, u128); 11] {
         [
             ("free", self.free),
@@ -131,7 +137,7 @@ impl FamilyCounts {
         ]
     }
 
-    /// What addresses in one of [`Self::states`] are, in words that follow "3 addresses are".
+    /// Converts a state name from [`Self::states`] into a phrase that can follow "3 addresses are".
     pub(crate) fn state_in_words(state: &str) -> &str {
         match state {
             "reserved" => "being added to ENIs",
@@ -168,7 +174,7 @@ impl FamilyCounts {
         format!("of {} {family} address{plural}, {states}", self.size)
     }
 
-    /// Whether every address is in one state: the sum of all states is the size.
+    /// Returns true if the counts of all states add up to the subnet's size.
     pub fn conserved(&self) -> bool {
         let sum: u128 = self.states().iter().map(|(_, count)| count).sum();
         sum == self.size && self.never_used <= self.free
@@ -190,9 +196,10 @@ impl FamilyCounts {
         }
     }
 
-    /// One address goes from one state to another.
+    /// Updates the counts after one address has changed from the state `before` to `after`.
     pub(crate) fn pass(&mut self, before: Phase, after: Phase) {
-        // A wrong count is found by a recount (A9); it must not end every replica that applies the same entry.
+        // Saturate rather than panic, because a panic would stop every replica that applies this
+        // entry. Invariant A9 detects a wrong count.
         let from = self.of(before);
         *from = from.saturating_sub(1);
         let to = self.of(after);

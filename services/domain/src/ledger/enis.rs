@@ -1,18 +1,18 @@
-//! ENIs and jobs by number, and by the node they are for.
+//! Stores the ENIs and cloud jobs, with indexes by node.
 
 use super::sorted::Sorted;
 use crate::id::{EniId, EniNumber, JobId, NodeId};
 use crate::row::{Eni, Job};
 use std::sync::Arc;
 
-/// All ENIs of ours, and all jobs that are under way.
+/// All ENIs that Berth manages, and all running cloud jobs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Enis {
     rows: Sorted<EniNumber, Arc<Eni>>,
     of_node: Sorted<(NodeId, EniNumber), ()>,
     jobs: Sorted<JobId, Arc<Job>>,
     jobs_of_node: Sorted<(NodeId, JobId), ()>,
-    /// By what they take an ENI away from.
+    /// The jobs that are detaching an ENI, by the node that the ENI is leaving.
     jobs_from_node: Sorted<(NodeId, JobId), ()>,
 }
 
@@ -43,7 +43,7 @@ impl Enis {
         self.jobs.iter().map(|(_, row)| row)
     }
 
-    /// Those that were made for a node, in the order of their planning.
+    /// Returns the node's ENIs, in the order in which they were planned.
     pub(crate) fn of_node(&self, node: NodeId) -> impl Iterator<Item = &Arc<Eni>> {
         let numbers = self.of_node.from((node, EniNumber(0)));
         numbers
@@ -51,21 +51,22 @@ impl Enis {
             .filter_map(|((_, number), ())| self.rows.get(&number))
     }
 
-    /// The jobs for a node, in the order of their begin.
+    /// Returns the node's cloud jobs, in the order in which they started.
     pub(crate) fn jobs_of_node(&self, node: NodeId) -> impl Iterator<Item = &Arc<Job>> {
         let ids = self.jobs_of_node.from((node, JobId(0)));
         ids.take_while(move |((of, _), ())| *of == node)
             .filter_map(|((_, id), ())| self.jobs.get(&id))
     }
 
-    /// Jobs that take an ENI of a node to elsewhere, as long as it is there.
+    /// Returns the jobs that are moving an ENI away from this node, and have not detached it yet.
     pub(crate) fn jobs_from_node(&self, node: NodeId) -> impl Iterator<Item = &Arc<Job>> {
         let ids = self.jobs_from_node.from((node, JobId(0)));
         ids.take_while(move |((of, _), ())| *of == node)
             .filter_map(|((_, id), ())| self.jobs.get(&id))
     }
 
-    /// The node's ENI that the cloud calls so. A node has a few dozen at most.
+    /// Returns the node's ENI with this cloud ID. A linear search is enough, because a node has at
+    /// most a few dozen ENIs.
     pub(crate) fn named(&self, node: NodeId, id: &EniId) -> Option<&Arc<Eni>> {
         self.of_node(node).find(|row| row.id.as_ref() == Some(id))
     }

@@ -1,6 +1,9 @@
-//! Hand-over numbers, from which nodes derive the MED of a static address' route.
+//! Hand-over numbers, which make BGP routers prefer the newest pod that has a static address. Nodes
+//! derive the MED of the address's route from this number.
 //!
-//! A count of moves would fall back with a restore or a re-created claim, and a clock with a new leader. So each number is the greater of both.
+//! A counter alone would go back after a restore or when a claim is re-created, and a clock alone
+//! could go back with a new leader. So each number is the greater of the previous number plus one
+//! and the current clock tick.
 
 use super::Ledger;
 use crate::row::{Announce, Change, Claim, ClaimState};
@@ -8,16 +11,21 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// 2026-01-01, UTC. From then on, 32 bits of ticks last until 2059.
+/// The time of tick 0, which is 2026-01-01 UTC. Counted from then, 32 bits of ticks last
+/// until 2059.
 const EPOCH_WALL_MS: u64 = 1_767_225_600_000;
+/// The length of one clock tick in a hand-over number.
 const TICK_MS: u64 = 250;
-/// Leaves room to count on after a clock that was decades ahead.
+/// The highest tick that the clock can produce. It leaves room to keep counting after a clock that
+/// was decades ahead.
 const TICKS_MAX: u32 = u32::MAX - (1 << 24);
-/// network.proto promises less than 2^32 - 2.
+/// The highest hand-over number. It must stay within the limit that network.proto documents.
 const HANDOVER_MAX: u32 = u32::MAX - 2;
-/// A restored cluster's ticks run ahead by this, because the lost cluster's clocks may have been ahead of its own.
+/// How far a restored cluster's ticks run ahead of its clock, because the clocks of the lost
+/// cluster may have been ahead.
 const RESTORE_LEAD_MS: u64 = 3_600_000;
-/// The numbers above the floor that are kept for the strays of one address.
+/// How many numbers after a restore are set aside for the reported sandboxes that compete for one
+/// address.
 const STRAYS_MAX: u32 = 8;
 
 fn ticks(wall_ms: u64) -> u32 {
@@ -26,7 +34,8 @@ fn ticks(wall_ms: u64) -> u32 {
 }
 
 impl Ledger {
-    /// The number to announce for a static address' current holder; 0 unless its vSwitch uses BGP.
+    /// Returns the hand-over number to announce for a static address, which makes routers prefer
+    /// its newest pod. Returns 0 unless the vSwitch uses BGP.
     pub fn handover(&self, address: IpAddr) -> u32 {
         if self
             .vswitch_containing(address)
@@ -36,7 +45,8 @@ impl Ledger {
         }
         let recorded = self.claim_with(address).map_or(0, |claim| claim.handover);
         if self.stray_holder(address).is_some() {
-            // Another report may bring a later holder, which must win again.
+            // Add one for each reported sandbox, because a later report may bring a newer pod,
+            // whose route must win.
             let strays = self.strays_at(address).take(STRAYS_MAX as usize).count() as u32;
             return recorded
                 .max(self.handover_floor())
@@ -44,26 +54,30 @@ impl Ledger {
                 .min(HANDOVER_MAX);
         }
         match recorded {
-            // The backup may be older than the vSwitch's setting.
+            // The claim has no number, for example because the backup is from before BGP was turned
+            // on.
             0 => self.handover_floor(),
             recorded => recorded,
         }
     }
 
-    /// The number of an egress claim's next announcer, after the one with `last`.
+    /// Returns the hand-over number for a new node that announces an egress address. It is higher
+    /// than `last`, which is the previous announcer's number.
     pub(crate) fn next_announcer(&self, last: u32, wall_ms: u64) -> u32 {
         let lowest = ticks(wall_ms).max(self.handover_floor());
         lowest.max(last.saturating_add(1)).min(HANDOVER_MAX)
     }
 
-    /// Above all numbers of the lost cluster; 0 if there was no restore.
+    /// Returns a number above all hand-over numbers from before the last recovery, or 0 if there
+    /// was no recovery.
     fn handover_floor(&self) -> u32 {
         self.recovery().map_or(0, |row| {
             ticks(row.began_wall_ms.saturating_add(RESTORE_LEAD_MS))
         })
     }
 
-    /// Numbers the claims that get a new holder. It sees the changes of every decision, so a new command cannot forget it.
+    /// Sets a new hand-over number on each claim that gets a new pod in `changes`. It runs for
+    /// every command, so a new command cannot forget it.
     pub(super) fn number_handovers(&self, changes: &mut [Change]) {
         let mut numbered = BTreeMap::new();
         for change in changes {
@@ -87,7 +101,9 @@ impl Ledger {
         }
     }
 
-    /// A claim that has a number goes on counting while BGP is off: a router may still have its old route when BGP is back.
+    /// Returns true if the claim gets a new pod, and needs a new hand-over number. A claim that has
+    /// a number keeps counting while BGP is off, because a router may still have its old route when
+    /// BGP is turned on again.
     fn needs_number(&self, before: Option<&Claim>, after: &Claim) -> bool {
         matches!(after.state, ClaimState::Bound { .. })
             && before.is_none_or(|before| before.state != after.state)

@@ -1,4 +1,4 @@
-//! Callers' identities by name.
+//! Stores the certificates and revocations of callers, by identity name.
 
 use super::Ledger;
 use crate::id::Principal;
@@ -6,11 +6,12 @@ use crate::row::Identity;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// All of them; cheap to clone.
+/// All identities by name. The map is cheap to clone.
 pub type Identities = Arc<BTreeMap<Principal, Arc<Identity>>>;
 
 impl Ledger {
-    /// Those with a revocation, and those of nodes whose certificate is known.
+    /// Returns the identities that have a revocation, and those of nodes whose certificate is
+    /// recorded.
     pub fn identities(&self) -> &Identities {
         &self.identities
     }

@@ -1,5 +1,5 @@
-//! The steps of an import. As in `bind_all`, each is decided by the ledger that those before it have made and is an event group of its
-//! own, and none stays if one is refused.
+//! Applies an import atomically. Each step sees the result of the previous ones, and gets its own
+//! event group. All steps are rolled back if one is refused.
 
 use super::Ledger;
 use crate::command::{Command, Import, Proposal};
@@ -8,7 +8,7 @@ use crate::id::RequestId;
 use crate::outcome::{Answer, Outcome};
 
 impl Ledger {
-    /// Applies a [`Command::Import`]; its groups are added to `groups`.
+    /// Applies a [`Command::Import`], and appends its event groups to `groups`.
     pub(super) fn import(
         &mut self,
         mut proposal: Proposal,
@@ -16,10 +16,10 @@ impl Ledger {
     ) -> Answer {
         let empty = Command::Import(Import { steps: Vec::new() });
         let command = std::mem::replace(&mut proposal.command, empty);
-        // A request id names one command, so it belongs to the first step.
+        // A request ID can belong to only one command, so only the first step gets it.
         let no_id = RequestId::new("").expect("the empty id is valid");
         let mut request_id = Some(std::mem::replace(&mut proposal.request_id, no_id));
-        // Only the cluster version can refuse an import without steps.
+        // Apply an empty import first, which only checks the cluster version.
         let (timely, _) = self.apply_one(proposal.clone());
         let (Command::Import(import), Ok(_)) = (command, &timely.result) else {
             return timely;

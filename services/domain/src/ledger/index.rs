@@ -1,40 +1,47 @@
-//! From a hash to the slots of rows that may have it.
+//! A hash index that maps a key's hash to the slots of the rows that may have that key.
 //!
-//! Whoever looks up compares the row's key: a collision costs time, never truth. The order of slots means nothing and
-//! must not leave the ledger.
+//! Callers must compare the row's actual key, so a collision only costs time. The order of the
+//! slots is arbitrary, and must not affect anything outside the ledger.
 
 use super::layered::Layered;
 
-/// With a million rows a bucket has sixteen entries: two cache lines. It grows with more rows, and never all at once.
+/// The number of hash bits that select a bucket. With a million rows, a bucket has about 16
+/// entries, which fill two cache lines. Buckets grow one by one, so the index is never rehashed as
+/// a whole.
 const BUCKET_BITS: u32 = 16;
-/// So many buckets are shared as one.
+/// The number of buckets in each segment that clones of the index share.
 const SEGMENT: usize = 1024;
-/// A bulk load merges so many entries at once: 4 MiB, and a few for each bucket.
+/// The number of entries that a bulk load collects before it merges them. That is 4 MiB, and about
+/// four entries for each bucket.
 const BULK_ENTRIES: usize = 4 << BUCKET_BITS;
 
-/// Sorted `tag << 32 | slot` in the bucket that the hash's first bits name.
+/// A hash index of row slots. The top bits of a hash select a bucket. Each bucket is a sorted list
+/// of entries that hold the low 32 bits of the hash and the slot.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Index {
-    /// Segments come to be by their first entry, so that a small ledger is small.
+    /// The buckets, in segments. A segment is allocated with its first entry, so that a small
+    /// ledger uses little memory.
     segments: Vec<Layered<Vec<u64>, SEGMENT>>,
-    /// Hashes and slots that a bulk load has not merged yet.
+    /// The hashes and slots that a bulk load has not merged yet. `None` outside a bulk load.
     pending: Option<Vec<(u64, u32)>>,
 }
 
-/// A stable hash of some texts, ours, so that no version of a library changes it.
+/// Hashes a sequence of byte strings. The function is implemented here, so that no library update
+/// can change its results.
 pub(crate) fn hash(parts: &[&[u8]]) -> u64 {
     const SEED: u64 = 0x243f_6a88_85a3_08d3;
     const WORD: u64 = 0x9e37_79b9_7f4a_7c15;
     const LAST: u64 = 0xd6e8_feb8_6659_fd93;
     let mut state = SEED;
     for part in parts {
-        // The length goes in first: ("ab", "c") and ("a", "bc") are not the same.
+        // Mix in the length first, so that ("ab", "c") and ("a", "bc") get different hashes.
         state = fold(state.wrapping_add(part.len() as u64), WORD);
         let (words, rest) = part.as_chunks::<8>();
         for word in words {
             state = fold(state.wrapping_add(LAST) ^ u64::from_le_bytes(*word), WORD);
         }
-        // Shifts, because reading a word that was just copied in pieces stalls the processor.
+        // Build the last word with shifts, because copying bytes into a buffer and reading it back
+        // as one word stalls the CPU.
         let tail = rest
             .iter()
             .rfold(0, |tail, byte| tail << 8 | u64::from(*byte));
@@ -48,7 +55,7 @@ fn fold(a: u64, b: u64) -> u64 {
     (product as u64) ^ ((product >> 64) as u64)
 }
 
-/// Which segment, which bucket of it.
+/// Returns the segment for this hash, and the bucket's index within that segment.
 fn bucket(hash: u64) -> (usize, usize) {
     let bucket = (hash >> (64 - BUCKET_BITS)) as usize;
     (bucket / SEGMENT, bucket % SEGMENT)
@@ -79,7 +86,8 @@ impl Index {
         segment.get_mut(bucket)
     }
 
-    /// Begins or ends a bulk load, during which lookups miss entries. Single inserts would each wait for a cold bucket.
+    /// Starts or ends a bulk load, in which inserts are batched to avoid a cache miss for each.
+    /// Lookups may miss new entries until the bulk load ends.
     pub(super) fn set_bulk_load(&mut self, is_on: bool) {
         self.merge_pending();
         self.pending = is_on.then(Vec::new);
@@ -125,12 +133,13 @@ impl Index {
         }
     }
 
-    /// Reads the bucket's head, for nothing but having it near.
+    /// Reads the bucket's header, only to bring it into the CPU cache.
     pub(super) fn touch_bucket(&self, hash: u64) -> u64 {
         self.bucket(hash).map_or(0, |bucket| bucket.len() as u64)
     }
 
-    /// Reads the bucket's entries, one of each cache line of a usual one.
+    /// Reads the bucket's first, middle and last entries, to bring a bucket of typical size into
+    /// the CPU cache.
     pub(super) fn touch_entries(&self, hash: u64) -> u64 {
         let bucket = self.bucket(hash).map_or(&[][..], Vec::as_slice);
         let middle = bucket.get(bucket.len() / 2).copied().unwrap_or_default();
@@ -138,7 +147,8 @@ impl Index {
         middle ^ ends[0] ^ ends[1]
     }
 
-    /// The slots that were put in under this hash, and perhaps some of another hash.
+    /// Returns the slots that were inserted under this hash. The result may include slots with a
+    /// colliding hash.
     pub(crate) fn slots(&self, hash: u64) -> impl Iterator<Item = u32> {
         let first = entry(hash, 0);
         let bucket = self.bucket(hash).map_or(&[][..], Vec::as_slice);

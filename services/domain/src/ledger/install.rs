@@ -1,6 +1,7 @@
-//! The only place that changes rows, indexes and counters: a change in, its effect on the state.
+//! Installs changes into the ledger. This is the only code that modifies rows, indexes and
+//! counters.
 //!
-//! A decision and a replayed history come through here alike, so that one cannot do what the other does not.
+//! Both new commands and replayed history go through it, so they always have the same effect.
 
 use super::addresses::Place;
 use super::{Ledger, copy};
@@ -12,9 +13,11 @@ use std::sync::Arc;
 // === impl Ledger ===
 
 impl Ledger {
-    /// Installs changes in order. An allocation stands before the addresses that name it as bound.
+    /// Installs the changes in order. An allocation's change must come before the changes of the
+    /// addresses that are bound to it.
     pub(crate) fn install(&mut self, changes: &[Change]) {
-        // A bind, whose address needs no search for its allocation.
+        // This is the fast path for an ADD with one address. It reuses the allocation's slot
+        // instead of looking it up again.
         if let [
             Change::Allocation {
                 key,
@@ -124,7 +127,7 @@ impl Ledger {
         self.install_place(vswitch, number, place);
     }
 
-    /// An allocation of a snapshot, with its addresses.
+    /// Installs an allocation from a snapshot, and marks its addresses as bound to it.
     pub(super) fn install_bound(&mut self, row: &Arc<Allocation>) {
         let (node, slot) = (row.node, self.install_allocation(&row.key, Some(row)));
         for address in &row.addresses {
@@ -171,7 +174,8 @@ impl Ledger {
         self.nodes.set(id, after);
     }
 
-    /// A vSwitch that ends takes the rows of its free and cooling addresses with it; so does one that gives some out no more.
+    /// Stores or removes a vSwitch, and recomputes its counts. It drops the rows of all addresses
+    /// that the vSwitch no longer contains or now excludes.
     fn install_vswitch(&mut self, id: VSwitchId, after: Option<&Arc<VSwitch>>) {
         let before = self.vswitches.get(id).map(|entry| entry.row.clone());
         let stays = |number: &u128| {

@@ -1,13 +1,15 @@
-//! An array in segments behind `Arc`. A clone shares all segments; a change of an element in a shared segment is laid
-//! over it, so that it copies that element and nothing else. When the clones are gone, the layers sink back.
+//! A copy-on-write array that is stored in shared segments. A clone shares all segments. Changing
+//! an element in a shared segment copies only that element, into an overlay. Once the clones are
+//! dropped, the overlays are gradually merged back.
 //!
-//! This is what keeps a snapshot from pausing the writers: with a million rows a clone counts some thousand references
-//! up, and no write afterwards copies more than it would have read.
+//! This keeps snapshots from pausing writers. With a million rows, a clone only increments a few
+//! thousand reference counts, and a later write copies no more than it would have read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// References counted by a clone are the rows divided by this; what sinks back at once is at most this.
+/// The default number of elements in a segment. A clone increments one reference count for each
+/// segment.
 const SEGMENT_DEFAULT: usize = 1024;
 
 #[derive(Clone, Debug)]
@@ -19,14 +21,16 @@ pub(crate) struct Layered<T, const SEGMENT: usize = SEGMENT_DEFAULT> {
 #[derive(Clone, Debug)]
 struct Segment<T> {
     base: Arc<Vec<T>>,
-    /// By place in the segment, the newest layer last; those past the base's end were appended. Only a layer that is
-    /// not shared is written to.
+    /// The overlays, newest last. Each maps an index within the segment to a changed or appended
+    /// element. Only an overlay that is not shared is written to.
     over: Vec<Arc<BTreeMap<usize, Box<T>>>>,
 }
 
-/// More layers than this are made one: each is looked through by a read.
+/// The maximum number of overlays in a segment before they are merged into one, because every read
+/// may have to search all of them.
 const LAYERS_MAX: usize = 3;
-/// Elements of the layers that sink with every write, beside the one written: they come to an end, and no write is slow.
+/// How many additional overlay elements each write merges back into the base. This empties the
+/// overlays over time without making any write slow.
 const SUNK_AT_ONCE: usize = 1;
 
 // === impl Layered ===
@@ -67,7 +71,7 @@ impl<T: Clone, const SEGMENT: usize> Layered<T, SEGMENT> {
         segment.top()?.get_mut(&place).map(|element| &mut **element)
     }
 
-    /// Appends an element; its index comes back.
+    /// Appends an element, and returns its index.
     pub(crate) fn push(&mut self, element: T) -> usize {
         let (index, place) = (self.length, self.length % SEGMENT);
         self.length += 1;
@@ -102,7 +106,8 @@ impl<T: Clone> Segment<T> {
         over.map_or_else(|| self.base.get(place), |element| Some(element))
     }
 
-    /// The layer to write to. Always there.
+    /// Returns the overlay to write to, and creates it if the newest one is shared or missing. The
+    /// result is always `Some`.
     fn top(&mut self) -> Option<&mut BTreeMap<usize, Box<T>>> {
         if self
             .over
@@ -120,13 +125,15 @@ impl<T: Clone> Segment<T> {
         self.over.last_mut().and_then(Arc::get_mut)
     }
 
-    /// True if the element can be changed in the base: nobody shares it, and nothing lies over the element any more.
-    /// Each time a few others sink as well, so that no write pays for all of them.
+    /// If the segment is no longer shared, merges the element at `place` and a few others from the
+    /// overlays into the base. Returns true if that element can now be changed directly in the
+    /// base.
     fn sink(&mut self, place: usize) -> bool {
         let Some(base) = Arc::get_mut(&mut self.base) else {
             return false;
         };
-        // A clone on another thread lets go of them one by one.
+        // A clone that is being dropped on another thread may have released the base, but not yet
+        // the overlays.
         if self
             .over
             .iter_mut()
@@ -134,7 +141,8 @@ impl<T: Clone> Segment<T> {
         {
             return false;
         }
-        // What is only appended yet stays in its layers, where a newer one may lie over it.
+        // An element beyond the end of the base stays in the overlays for now, and a newer overlay
+        // may still override it.
         let in_base = place < base.len();
         if in_base {
             let layers = self.over.iter_mut().filter_map(Arc::get_mut);
@@ -156,7 +164,8 @@ impl<T: Clone> Segment<T> {
     }
 }
 
-/// Into its place, or at the end: what was appended sinks in its order.
+/// Writes an element to its index in the base, or appends it if that index is past the end.
+/// Appended elements are merged in order, so they land at the right index.
 fn put<T>(base: &mut Vec<T>, place: usize, element: T) {
     match base.get_mut(place) {
         Some(old) => *old = element,
