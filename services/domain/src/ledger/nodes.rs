@@ -1,4 +1,5 @@
-//! Nodes by id, name and identity; what stands on each.
+//! Stores the nodes, with indexes by ID, name and identity. It also tracks the allocations and
+//! addresses on each node.
 
 use super::slab::Slab;
 use super::sorted::Sorted;
@@ -9,15 +10,16 @@ use foldhash::fast::FixedState;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// A node rarely has more than 256 pods: a few chunks.
+/// The chunk size for a node's lists of allocations and addresses. A node rarely has more than 256
+/// pods, so a few chunks are enough.
 const CHUNK_ALLOCATIONS: usize = 64;
 
-/// How many addresses stand on a node, and how many allocations it has.
+/// The number of allocations and addresses on a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeUsage {
-    /// Attachments with addresses.
+    /// The number of pod interfaces that have addresses.
     pub allocations: u32,
-    /// By family, IPv4 first.
+    /// The address counts for IPv4 and IPv6, in that order.
     pub families: [Standing; 2],
 }
 
@@ -35,18 +37,20 @@ impl std::fmt::Display for NodeUsage {
     }
 }
 
-/// The addresses of one family that stand on a node and take room on its ENIs.
+/// The number of addresses of one IP family on a node, by state. All of them count against the
+/// capacity of its ENIs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// Held by its sandboxes.
+    /// The addresses that are assigned to the node's pods.
     pub bound: u32,
-    /// Warm.
+    /// The addresses that are pre-allocated to the node.
     pub idle: u32,
-    /// Resting on one of its ENIs; on a routed network a cooling address stands nowhere.
+    /// The recently released addresses that are still on the node's ENIs. On a routed network, a
+    /// released address belongs to no node.
     pub cooling: u32,
-    /// A cloud call assigns them, or takes them away.
+    /// The addresses that a cloud job is adding or removing.
     pub in_transit: u32,
-    /// Kept for claims whose pods are not there.
+    /// The static addresses on the node's ENIs that no pod currently uses.
     pub held: u32,
 }
 
@@ -54,9 +58,10 @@ pub struct Standing {
 pub(crate) struct Entry {
     pub(crate) row: Arc<Node>,
     pub(crate) usage: NodeUsage,
-    /// Generation → slot of the attachment.
+    /// Maps the generation of each allocation on the node to its storage slot.
     pub(crate) allocations: Sorted<Generation, u32, CHUNK_ALLOCATIONS>,
-    /// Addresses that stand here without a sandbox: warm, resting, in transit, held.
+    /// The addresses on the node that are not assigned to a pod, such as pre-allocated or recently
+    /// released ones.
     pub(crate) standing: Sorted<u128, (), CHUNK_ALLOCATIONS>,
 }
 
@@ -64,13 +69,14 @@ pub(crate) struct Entry {
 pub(crate) struct Nodes {
     rows: Slab<Arc<Entry>>,
     by_id: Sorted<NodeId, u32>,
-    /// The same without an order, so never iterated. A bind looks its node up eight times.
+    /// The same mapping as `by_id`, for faster lookups, because one ADD looks its node up eight
+    /// times. It must never be iterated, because it has no defined order.
     slots: Arc<HashMap<NodeId, u32, FixedState>>,
     by_name: Arc<BTreeMap<NodeName, NodeId>>,
-    /// Those that an older release registered with capitals, by their names in small letters.
+    /// The nodes that an older release registered with capital letters, by their lower-case name.
     by_small_name: Arc<BTreeMap<NodeName, NodeId>>,
     by_identity: Arc<BTreeMap<NodeIdentity, NodeId>>,
-    /// Addresses on ENIs that are on nothing.
+    /// The addresses on detached ENIs, which belong to no node.
     kept: Sorted<u128, (), CHUNK_ALLOCATIONS>,
 }
 
@@ -85,7 +91,7 @@ impl NodeUsage {
 // === impl Standing ===
 
 impl Standing {
-    /// All that takes room.
+    /// Returns the number of addresses that count against the node's capacity.
     pub fn total(&self) -> u32 {
         self.bound + self.idle + self.cooling + self.in_transit + self.held
     }
@@ -113,7 +119,8 @@ impl Nodes {
         self.rows.get(*self.slots.get(&id)?).map(|entry| &**entry)
     }
 
-    /// One that has just this name, else the one that was registered with capitals.
+    /// Returns the node with exactly this name, or else a node that was registered with the same
+    /// name in different letter case.
     pub(crate) fn named(&self, name: &NodeName) -> Option<NodeId> {
         let named = self.by_name.get(name);
         named.or_else(|| self.by_small_name.get(name)).copied()
@@ -123,7 +130,7 @@ impl Nodes {
         self.by_identity.get(identity).copied()
     }
 
-    /// From an id on, in the order of their registration.
+    /// Iterates over the nodes whose ID is at least `id`, in order of registration.
     pub(crate) fn from(&self, id: NodeId) -> impl Iterator<Item = &Entry> {
         let slots = self.by_id.from(id);
         slots.filter_map(|(_, slot)| self.rows.get(*slot).map(|entry| &**entry))
@@ -133,7 +140,7 @@ impl Nodes {
         self.rows.get_mut(*self.slots.get(&id)?).map(Arc::make_mut)
     }
 
-    /// Makes a node known, changes it, or forgets it.
+    /// Adds, updates or removes a node.
     pub(crate) fn set(&mut self, id: NodeId, after: Option<Arc<Node>>) {
         if let Some(before) = self.get(id).map(|entry| entry.row.clone()) {
             Arc::make_mut(&mut self.by_name).remove(&before.name);
@@ -184,7 +191,7 @@ impl Nodes {
         }
     }
 
-    /// What stands on a node without a sandbox, in order.
+    /// Iterates in order over the addresses on the node that are not assigned to a pod.
     pub(crate) fn standing(&self, id: NodeId) -> impl Iterator<Item = u128> {
         let here = self.get(id).into_iter();
         let here = here.flat_map(|entry| entry.standing.iter());
@@ -193,7 +200,7 @@ impl Nodes {
             .map(|(number, ())| number)
     }
 
-    /// An address comes to stand on a node.
+    /// Records that an address in this state is now on the node.
     pub(crate) fn come(&mut self, id: NodeId, number: u128, phase: Phase) {
         if id == NO_NODE {
             self.kept.insert(number, ());
@@ -209,7 +216,7 @@ impl Nodes {
         }
     }
 
-    /// An address stands on a node no more.
+    /// Records that an address in this state is no longer on the node.
     pub(crate) fn leave(&mut self, id: NodeId, number: u128, phase: Phase) {
         if id == NO_NODE {
             self.kept.remove(&number);

@@ -1,4 +1,5 @@
-//! Allocations page by page, with bounded work per page: a reader shares the thread of the writers.
+//! Lists allocations page by page. The work for each page is bounded, because reads run on the same
+//! thread as writes.
 
 use super::Ledger;
 use super::addresses::Place;
@@ -8,47 +9,49 @@ use crate::row::Allocation;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Rows looked at for one page, those included that do not match: under a millisecond.
+/// The maximum number of rows that are examined for one page, including those that do not match.
+/// That takes under a millisecond.
 const EXAMINED_MAX: usize = 4_096;
 
-/// Which allocations.
+/// Selects which allocations to list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Selection {
-    /// All of them, in the order of their addresses.
+    /// All allocations, ordered by address.
     All,
-    /// Those of a vSwitch, in the order of their addresses.
+    /// The allocations in one vSwitch, ordered by address.
     VSwitch(VSwitchId),
-    /// Those on a node, oldest bind first.
+    /// The allocations on one node, oldest first.
     Node(NodeId),
-    /// Those of a pod's name, oldest bind first.
+    /// The allocations of the pods with this name, oldest first.
     Pod(ClusterName, Namespace, PodName),
-    /// Those of a namespace, in the order of their addresses. The cluster may be left open.
+    /// The allocations of one namespace, ordered by address. If the cluster is `None`, all clusters
+    /// match.
     Namespace(Option<ClusterName>, Namespace),
 }
 
-/// Where the next page begins.
+/// The position at which the next page of allocations begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cursor {
-    /// After this address.
+    /// Continue after this address.
     Address(IpAddr),
-    /// After this bind.
+    /// Continue after the allocation with this generation.
     Generation(Generation),
 }
 
-/// Some allocations; possibly none although more follow.
+/// One page of allocations. It can be empty even if more pages follow.
 #[derive(Clone, Debug, Default)]
 pub struct Page {
-    /// In the order that the selection says.
+    /// The allocations, in the order that the `Selection` defines.
     pub allocations: Vec<Arc<Allocation>>,
-    /// Where to go on; none = that was all.
+    /// The position of the next page, or `None` if this is the last page.
     pub next: Option<Cursor>,
 }
 
 // === impl Ledger ===
 
 impl Ledger {
-    /// One page of at most `limit` allocations after the cursor. What changes between pages may be missed or be seen;
-    /// nothing is seen twice.
+    /// Returns up to `limit` allocations after the cursor. Changes between pages may or may not be
+    /// included, but no allocation is listed twice.
     pub fn page(&self, selection: &Selection, after: Option<Cursor>, limit: usize) -> Page {
         match selection {
             Selection::All => self.page_of_addresses((0, u128::MAX), after, limit, |_| true),
@@ -80,7 +83,8 @@ impl Ledger {
         let Some(entry) = self.vswitches.get(id) else {
             return Page::default();
         };
-        // A pair is listed at its first address, so the second family of a dual-stack vSwitch adds nothing.
+        // Scan only the first subnet, because a dual-stack allocation is listed under its first
+        // address.
         match entry.row.subnets().next() {
             Some(subnet) => self.page_of_addresses(subnet.span(), after, limit, |_| true),
             None => Page::default(),

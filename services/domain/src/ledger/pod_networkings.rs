@@ -1,4 +1,4 @@
-//! PodNetworkings by id and name. There are a few: whoever looks for one walks over them.
+//! Stores the PodNetworking rules by ID. There are few, so a lookup by name is a linear search.
 
 use super::Ledger;
 use crate::id::{PodNetworkingId, PodNetworkingName};
@@ -15,7 +15,7 @@ impl Ledger {
         self.pod_networkings().find(|rule| rule.name == *name)
     }
 
-    /// All, in the order of their making.
+    /// Returns all PodNetworking rules, in order of creation.
     pub fn pod_networkings(&self) -> impl ExactSizeIterator<Item = &Arc<PodNetworking>> {
         self.pod_networkings.values()
     }

@@ -1,4 +1,4 @@
-//! Node pools by id and name. There are a few: whoever looks for one walks over them.
+//! Stores the node pools by ID. There are few, so a lookup by name is a linear search.
 
 use super::Ledger;
 use crate::id::{CloudVSwitchId, NodePoolId, NodePoolName};
@@ -19,22 +19,22 @@ impl Ledger {
         self.node_pools().find(|pool| pool.name == *name)
     }
 
-    /// All pools, in the order of their making.
+    /// Returns all node pools, in order of creation.
     pub fn node_pools(&self) -> impl Iterator<Item = &Arc<NodePool>> {
         self.node_pools.values()
     }
 
-    /// The nodes of a pool, in the order of their registration.
+    /// Returns the nodes of a pool, in order of registration.
     pub fn nodes_of(&self, pool: NodePoolId) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes().filter(move |node| node.pool == Some(pool))
     }
 
-    /// The pool of a node, if it is in one.
+    /// Returns the node's pool, if it is in one.
     pub fn pool_of(&self, node: &Node) -> Option<&Arc<NodePool>> {
         self.node_pool(node.pool?)
     }
 
-    /// The vSwitch that the cloud calls so.
+    /// Returns the vSwitch with this cloud ID.
     pub fn vswitch_in_cloud(&self, cloud: &CloudVSwitchId) -> Option<&Arc<VSwitch>> {
         self.vswitches()
             .find(|row| row.cloud.as_ref() == Some(cloud))

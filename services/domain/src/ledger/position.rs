@@ -1,4 +1,5 @@
-//! Which ledger this is, and how far it has come. Agents remember that, and so notice when the servers go back.
+//! Identifies a ledger and a point in its history. Agents store this, so that they can detect when
+//! the servers have lost data.
 
 use super::Ledger;
 use crate::event::Chain;
@@ -7,33 +8,36 @@ use crate::id::{ClusterId, Revision};
 /// A point in one ledger's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The cluster's present id.
+    /// The cluster's current ID.
     pub cluster: ClusterId,
-    /// Its id before all restores.
+    /// The cluster's original ID, before any restore.
     pub first_cluster: ClusterId,
-    /// See [`crate::row::Cluster::founded_wall_ms`].
+    /// The time of installation in ms since 1970, or 0 if that was before cluster version 8.
     pub founded_wall_ms: u64,
-    /// When a person last put this cluster in the place of the others with the same first id. 0 = never.
+    /// The time at which an administrator last restored or reinstated this cluster, or 0 if never.
+    /// The cluster then replaced all others with the same original ID.
     pub restored_wall_ms: u64,
-    /// Where the last recovery began. 0 = there was none.
+    /// The revision at which the last recovery began, or 0 if there was none.
     pub recovered: Revision,
-    /// The last revision.
+    /// The latest revision.
     pub revision: Revision,
-    /// The history's hash after it.
+    /// The hash of the history up to that revision.
     pub chain: Chain,
-    /// How many nodes are registered.
+    /// The number of registered nodes.
     pub nodes: usize,
 }
 
 impl Position {
-    /// When this cluster was installed, restored or reinstated. Any later restore of its data replaces it.
+    /// Returns the time at which this cluster was last installed, restored or reinstated. A cluster
+    /// that is restored from its data later supersedes it.
     pub fn incarnation_ms(&self) -> u64 {
         self.founded_wall_ms.max(self.restored_wall_ms)
     }
 }
 
 impl Ledger {
-    /// Where it stands now. Cheap enough for every log entry.
+    /// Returns the ledger's identity and current revision. This is cheap enough to call for every
+    /// log entry.
     pub fn position(&self) -> Position {
         let recovery = self.recovery();
         let first = recovery.and_then(|row| row.formers().next());

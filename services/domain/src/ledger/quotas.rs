@@ -1,4 +1,4 @@
-//! Quotas by namespace, each with what the namespace uses.
+//! Stores the quotas by namespace, each with the namespace's current usage.
 
 use super::Ledger;
 use crate::id::{ClusterName, Namespace};
@@ -6,22 +6,23 @@ use crate::row::{Allocation, Quota};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Each quota with its namespace's dynamic allocations. Other namespaces are not counted, so they cost nothing.
+/// Maps a namespace to its quota and its number of dynamic allocations. Namespaces without a quota
+/// are not counted, so they add no cost.
 pub(super) type Quotas = Arc<BTreeMap<(ClusterName, Namespace), (Arc<Quota>, u32)>>;
 
-/// A quota, and how much of it is used.
+/// A namespace's quota, and how much of it is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaUsage {
-    /// What the namespace may have.
+    /// The namespace's limits.
     pub quota: Arc<Quota>,
-    /// Dynamic allocations and claims.
+    /// The number of dynamic allocations plus the number of claims.
     pub addresses: u32,
-    /// Its claims, with or without a pod.
+    /// The number of claims, whether or not a pod uses them.
     pub static_addresses: u32,
 }
 
 impl Ledger {
-    /// Of one namespace; none = it has no quota.
+    /// Returns the namespace's quota and usage, or `None` if it has no quota.
     pub fn quota(&self, cluster: &ClusterName, namespace: &Namespace) -> Option<QuotaUsage> {
         if self.quotas.is_empty() {
             return None;
@@ -36,12 +37,13 @@ impl Ledger {
         })
     }
 
-    /// All of them, by cluster and namespace.
+    /// Returns all quotas, sorted by cluster and namespace.
     pub fn quotas(&self) -> impl Iterator<Item = &Arc<Quota>> {
         self.quotas.values().map(|(quota, _)| quota)
     }
 
-    /// A new quota counts its namespace's allocations once.
+    /// Stores or removes a quota. For a new quota, this scans all allocations once to count the
+    /// namespace's usage.
     pub(super) fn set_quota(&mut self, place: (ClusterName, Namespace), after: Option<Arc<Quota>>) {
         let Some(quota) = after else {
             Arc::make_mut(&mut self.quotas).remove(&place);
@@ -59,7 +61,8 @@ impl Ledger {
         Arc::make_mut(&mut self.quotas).insert(place, (quota, dynamic));
     }
 
-    /// An allocation comes (1) or goes (-1).
+    /// Updates the namespace's usage after an allocation was added (`step` is 1) or removed (`step`
+    /// is -1).
     pub(super) fn count_for_quota(&mut self, row: &Allocation, step: i32) {
         if self.quotas.is_empty() || row.claim.is_some() {
             return;

@@ -1,4 +1,5 @@
-//! What the ledger can be asked. Every answer is of this revision; lists come in an order that is the same on every replica.
+//! Read-only queries of the ledger. Each reflects the current revision, and lists have the same
+//! order on every replica.
 
 use super::addresses::{Addresses, Place};
 use super::nodes::NodeUsage;
@@ -15,22 +16,24 @@ use crate::version::ClusterVersion;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Where an address is and how it stands.
+/// The vSwitch that contains an address, and the address's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Located {
     pub vswitch: Arc<VSwitch>,
-    /// None = never used. An address that the vSwitch excludes is `Excluded`, without a row.
+    /// The address's state, or `None` if it is free and has no row. An excluded address has no row
+    /// either, but is reported as `Excluded`.
     pub state: Option<AddressState>,
 }
 
-/// The phases of all addresses at one revision, to be read on any thread.
+/// A snapshot of all address states at one revision, which can be read on any thread.
 #[derive(Debug)]
 pub struct Phases(Addresses);
 
 // === impl Phases ===
 
 impl Phases {
-    /// Of the addresses in a span of numbers that have a row, in order.
+    /// Iterates in order over the addresses in this inclusive range that have a row, with their
+    /// states.
     pub fn span(&self, span: (u128, u128)) -> impl Iterator<Item = (u128, Phase)> {
         let places = self.0.span(span);
         places.map(|(number, place)| (number, place.phase()))
@@ -40,37 +43,39 @@ impl Phases {
 // === impl Ledger ===
 
 impl Ledger {
-    /// Which cluster's ledger this is.
+    /// Returns the ID of the cluster that this ledger belongs to.
     pub fn cluster(&self) -> &ClusterId {
         &self.cluster
     }
 
-    /// The last revision that took effect; 0 before the first.
+    /// Returns the latest revision, or 0 if no command has changed anything yet.
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// The hash of the whole history up to the revision.
+    /// Returns the hash of the whole history up to the current revision.
     pub fn chain(&self) -> Chain {
         self.chain
     }
 
-    /// ms; drives every expiry. The largest that any entry carried.
+    /// Returns the ledger time in ms, which drives every expiry. It is the highest time of any
+    /// applied log entry.
     pub fn ledger_time_ms(&self) -> u64 {
         self.ledger_time_ms
     }
 
-    /// ms since 1970; only shown. The last entry's, but for clocks that differ by moments.
+    /// Returns the wall-clock time of the last log entry in ms since 1970, ignoring small steps
+    /// backwards.
     pub fn wall_time_ms(&self) -> u64 {
         self.wall_time_ms
     }
 
-    /// The allocation of a key, if it is bound.
+    /// Returns the allocation of a pod interface, if it has one.
     pub fn allocation(&self, key: &AttachmentKey) -> Option<&Arc<Allocation>> {
         self.attachments.get(key)?.allocation()
     }
 
-    /// The DEL that was seen last of a key, if it is still remembered.
+    /// Returns the record of the interface's last DEL, unless that has expired.
     pub fn tombstone(&self, key: &AttachmentKey) -> Option<&Tombstone> {
         self.attachments.get(key)?.tombstone()
     }
@@ -79,7 +84,7 @@ impl Ledger {
         self.attachments.live()
     }
 
-    /// Where an address is; none if no vSwitch has it.
+    /// Returns the address's vSwitch and state, or `None` if no vSwitch contains it.
     pub fn locate(&self, address: IpAddr) -> Option<Located> {
         let id = self.vswitches.containing(number(address))?;
         let vswitch = self.vswitches.get(id)?.row.clone();
@@ -90,7 +95,8 @@ impl Ledger {
         Some(Located { vswitch, state })
     }
 
-    /// What an open recovery makes of a state: see [`Self::counts`].
+    /// Returns the state to report for an address. During a recovery, addresses that look unused
+    /// are reported as quarantined, as in [`Self::counts`].
     fn as_counted(&self, state: Option<AddressState>) -> Option<AddressState> {
         match (self.recoveries.open(), state) {
             (
@@ -109,7 +115,8 @@ impl Ledger {
         }
     }
 
-    /// The state of an address that has a row; none = never used, excluded, or in no vSwitch.
+    /// Returns the stored state of an address. Returns `None` if it has no row, because it is
+    /// unused, excluded, or in no vSwitch.
     pub fn address_state(&self, address: IpAddr) -> Option<AddressState> {
         self.state_of(self.addresses.get(number(address))?)
     }
@@ -142,13 +149,13 @@ impl Ledger {
         })
     }
 
-    /// Only its phase, without the cost of its details.
+    /// Returns the address's state without its details. This is cheaper than `address_state`.
     pub(crate) fn phase(&self, address: IpAddr) -> Phase {
         let place = self.addresses.get(number(address));
         place.map_or(Phase::NeverUsed, Place::phase)
     }
 
-    /// The allocation that holds an address now.
+    /// Returns the allocation that currently has the address.
     pub fn holder(&self, address: IpAddr) -> Option<&Arc<Allocation>> {
         match self.addresses.get(number(address))? {
             Place::Bound { slot, .. } => self.attachments.at(*slot)?.allocation(),
@@ -156,7 +163,8 @@ impl Ledger {
         }
     }
 
-    /// The refusal that names who has an address; none if it is free, or in no vSwitch. For whoever asks for a specific one.
+    /// Builds an error that explains what is using the address, for callers that requested this
+    /// specific address. Returns `None` if it is free or outside every vSwitch.
     pub fn in_use(&self, address: IpAddr) -> Option<Refusal> {
         crate::apply::in_use(self, address)
     }
@@ -169,18 +177,18 @@ impl Ledger {
         self.vswitch(self.vswitches.named(name)?)
     }
 
-    /// The vSwitch in one of whose subnets the address lies.
+    /// Returns the vSwitch whose subnet contains the address.
     pub fn vswitch_containing(&self, address: IpAddr) -> Option<&Arc<VSwitch>> {
         self.vswitch(self.vswitches.containing(number(address))?)
     }
 
-    /// All vSwitches, in the order of their making.
+    /// Returns all vSwitches, in order of creation.
     pub fn vswitches(&self) -> impl Iterator<Item = &Arc<VSwitch>> {
         self.vswitches.iter().map(|entry| &entry.row)
     }
 
-    /// How many addresses of a vSwitch are in each state. While a recovery is open, whatever is not bound, held or
-    /// somebody else's counts as quarantined, whether it has a row or not.
+    /// Returns how many addresses of the vSwitch are in each state. During a recovery, free,
+    /// pre-allocated and recently released addresses count as quarantined.
     pub fn counts(&self, id: VSwitchId) -> Option<Counts> {
         let counts = self.vswitches.get(id)?.counts;
         Some(match self.is_recovering() {
@@ -189,38 +197,44 @@ impl Ledger {
         })
     }
 
-    /// The last recovery; none = there was none.
+    /// Returns the most recent recovery, whether it is open or closed.
     pub fn recovery(&self) -> Option<&Arc<Recovery>> {
         self.recoveries.last.as_ref()
     }
 
-    /// Whether a recovery is open: some node has not said yet what lives there, so nothing is given out.
+    /// Returns true if a recovery is open. No addresses are assigned until the remaining nodes have
+    /// reported their pods.
     pub fn is_recovering(&self) -> bool {
         self.recoveries.open().is_some()
     }
 
-    /// Sandboxes that live, by their nodes' word, with addresses that are not their own: by key and node.
+    /// Returns all strays, ordered by interface and node. A stray is a running sandbox that a node
+    /// reported after a recovery, and that does not fit the ledger.
     pub fn strays(&self) -> impl Iterator<Item = &Arc<Stray>> {
         self.recoveries.strays()
     }
 
-    /// Those that use an address.
+    /// Returns the strays (reported sandboxes that do not fit the restored ledger) that use this
+    /// address.
     pub fn strays_at(&self, address: IpAddr) -> impl Iterator<Item = &Arc<Stray>> {
         self.recoveries.at(address)
     }
 
-    /// Whether a stray uses an address: nobody else gets it.
+    /// Returns true if a stray (a reported sandbox that does not fit the restored ledger) uses the
+    /// address. No new pod gets such an address.
     pub fn is_contested(&self, address: IpAddr) -> bool {
         self.recoveries.is_contested(address)
     }
 
-    /// Claims that end by time, the first due first. While a recovery is open none does: its pod may live with it.
+    /// Iterates over the claims whose TTL is running, as (expiry time, claim), earliest first. It
+    /// is empty during a recovery, because a running pod may still use such a claim.
     pub(crate) fn claims_due(&self) -> impl Iterator<Item = (u64, ClaimId)> {
         let fires = !self.is_recovering();
         self.claims.due().take_while(move |_| fires)
     }
 
-    /// The addresses of a vSwitch that have a row, in order, IPv4 first. For the choosers.
+    /// Iterates in order over the vSwitch's addresses that have a row, IPv4 first. The leader
+    /// builds its view for choosing addresses from this.
     pub fn addresses(&self, id: VSwitchId) -> impl Iterator<Item = (IpAddr, AddressState)> {
         let subnets = self
             .vswitches
@@ -232,7 +246,8 @@ impl Ledger {
             .filter_map(|(number, place)| Some((address(number), self.state_of(place)?)))
     }
 
-    /// The phases of all addresses. This shares the rows, and takes microseconds.
+    /// Returns a snapshot of all address states. It takes only microseconds, because it shares the
+    /// rows.
     pub fn phases(&self) -> Phases {
         Phases(self.addresses.clone())
     }
@@ -245,12 +260,12 @@ impl Ledger {
         self.node(self.nodes.named(name)?)
     }
 
-    /// A node by what makes it this node.
+    /// Returns the node with this instance ID or machine ID.
     pub fn node_identified(&self, identity: &NodeIdentity) -> Option<&Arc<Node>> {
         self.node(self.nodes.identified(identity)?)
     }
 
-    /// All nodes, in the order of their registration.
+    /// Returns all nodes, in order of registration.
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.from(NodeId(0)).map(|entry| &entry.row)
     }
@@ -259,7 +274,7 @@ impl Ledger {
         self.nodes.get(id).map(|entry| &entry.usage)
     }
 
-    /// The allocations of a node, oldest bind first.
+    /// Returns the node's allocations, oldest first.
     pub fn node_allocations(&self, id: NodeId) -> impl Iterator<Item = &Arc<Allocation>> {
         let entry = self.nodes.get(id).into_iter();
         entry
@@ -267,8 +282,9 @@ impl Ledger {
             .filter_map(|(_, slot)| self.attachments.at(*slot)?.allocation())
     }
 
-    /// The addresses that stand on a node without a sandbox, in order: warm, resting, in transit. Of [`crate::row::NO_NODE`] those on ENIs
-    /// that are on nothing.
+    /// Iterates in order over the addresses on the node that are not assigned to a pod, such as
+    /// pre-allocated or recently released ones. For [`crate::row::NO_NODE`], it returns the
+    /// addresses on detached ENIs.
     pub fn node_standing(&self, id: NodeId) -> impl Iterator<Item = (IpAddr, AddressState)> {
         let standing = self.nodes.standing(id);
         standing.filter_map(|number| {
@@ -276,48 +292,50 @@ impl Ledger {
         })
     }
 
-    /// An ENI of ours.
+    /// Returns the managed ENI with this number.
     pub fn eni(&self, number: EniNumber) -> Option<&Arc<Eni>> {
         self.enis.get(number)
     }
 
-    /// All ENIs of ours, in the order of their planning.
+    /// Returns all ENIs that Berth manages, in the order in which they were planned.
     pub fn enis(&self) -> impl Iterator<Item = &Arc<Eni>> {
         self.enis.iter()
     }
 
-    /// The ENIs that were made for a node, in the order of their planning; also of a node that was removed.
+    /// Returns the node's ENIs, in the order in which they were planned. This also works for a node
+    /// that was removed.
     pub fn enis_of(&self, node: NodeId) -> impl Iterator<Item = &Arc<Eni>> {
         self.enis.of_node(node)
     }
 
-    /// The node's ENI that the cloud calls so.
+    /// Returns the node's ENI with this cloud ID.
     pub fn eni_named(&self, node: NodeId, id: &EniId) -> Option<&Arc<Eni>> {
         self.enis.named(node, id)
     }
 
-    /// A job that is under way.
+    /// Returns the running cloud job with this ID.
     pub fn job(&self, id: JobId) -> Option<&Arc<Job>> {
         self.enis.job(id)
     }
 
-    /// All jobs that are under way, in the order of their begin.
+    /// Returns all running cloud jobs, in the order in which they started.
     pub fn jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
         self.enis.jobs()
     }
 
-    /// The jobs for a node, in the order of their begin; also of a node that was removed.
+    /// Returns the node's cloud jobs, in the order in which they started. This also works for a
+    /// node that was removed.
     pub fn jobs_of(&self, node: NodeId) -> impl Iterator<Item = &Arc<Job>> {
         self.enis.jobs_of_node(node)
     }
 
-    /// The jobs that take an ENI of a node to elsewhere, as long as it is there.
+    /// Returns the jobs that are moving an ENI away from this node, and have not detached it yet.
     pub fn jobs_from(&self, node: NodeId) -> impl Iterator<Item = &Arc<Job>> {
         self.enis.jobs_from_node(node)
     }
 
-    /// How many of its instance's slots a node's ENIs take: its own, until the cloud has forgotten them, and those that are still to leave it.
-    /// Members of its trunk take none.
+    /// Returns how many ENI slots of the node's instance are in use. This includes ENIs that are
+    /// being created, deleted or moved away. Trunk members use no slot.
     pub fn eni_slots_used(&self, node: NodeId) -> u32 {
         let leaving = self.jobs_from(node).filter_map(|job| self.eni(job.eni));
         let all = self.enis_of(node).chain(leaving);
@@ -325,7 +343,8 @@ impl Ledger {
         used as u32 // a few dozen at most
     }
 
-    /// The addresses that are on an ENI, or on their way onto or off it, in order. It walks over what its node has.
+    /// Returns the sorted addresses that are on an ENI, or are being added or removed. This scans
+    /// all addresses of the ENI's node.
     pub fn addresses_on(&self, eni: &Eni) -> Vec<IpAddr> {
         let on_it = |id: &Option<EniId>| id.is_some() && *id == eni.id;
         let standing = self.node_standing(eni.node).filter(|(_, state)| {
@@ -344,7 +363,8 @@ impl Ledger {
         addresses
     }
 
-    /// Whether the cloud holds the claim's addresses on an ENI, or a job is moving them. None = its vSwitch is in no cloud.
+    /// Returns whether the claim's addresses are on an ENI or are being moved by a cloud job.
+    /// Returns `None` if its vSwitch is not in a cloud.
     pub fn is_in_cloud(&self, claim: &Claim) -> Option<bool> {
         self.vswitch(claim.vswitch)?.cloud.as_ref()?;
         let state = self.address_state(*claim.addresses.first()?);
@@ -359,14 +379,14 @@ impl Ledger {
         self.claims.with(address)
     }
 
-    /// The namespaces in which there are claims, and how many.
+    /// Returns each namespace that has claims, with the number of its claims.
     pub fn claim_namespaces(
         &self,
     ) -> impl ExactSizeIterator<Item = (&(ClusterName, Namespace), &u32)> {
         self.claims.namespaces()
     }
 
-    /// All claims of one namespace, in the order of their making.
+    /// Returns the claims of one namespace, in order of ID.
     pub fn claims_of(
         &self,
         cluster: &ClusterName,
@@ -379,22 +399,22 @@ impl Ledger {
         self.claims.named(name)
     }
 
-    /// All claims from an id on, in the order of their making.
+    /// Iterates over the claims whose ID is at least `id`, in order of ID.
     pub fn claims_from(&self, id: ClaimId) -> impl Iterator<Item = &Arc<Claim>> {
         self.claims.from(id)
     }
 
-    /// All claims, in the order of their making.
+    /// Returns all claims, in order of ID.
     pub fn claims(&self) -> impl Iterator<Item = &Arc<Claim>> {
         self.claims.from(ClaimId(0))
     }
 
-    /// Claims of which somebody else has an address in the cloud.
+    /// Returns the claims whose address was taken by something else in the cloud.
     pub fn claims_lost(&self) -> impl Iterator<Item = &Arc<Claim>> {
         self.claims.lost()
     }
 
-    /// The egress claims that have a selector, the oldest first.
+    /// Returns the egress claims that have a pod selector, oldest first.
     pub fn egress_claims(&self) -> impl Iterator<Item = (&Arc<Claim>, &Egress)> {
         let all = self.claims.egress();
         all.filter_map(|claim| Some((claim, claim.egress.as_deref()?)))
@@ -404,7 +424,8 @@ impl Ledger {
         self.claims.len()
     }
 
-    /// The allocations of a pod by its name, oldest bind first. Sandboxes without a name are found by key and by node only.
+    /// Returns the allocations of the pods with this name, oldest first. Sandboxes without a pod
+    /// name can be found only by key or by node.
     pub fn pod_allocations(
         &self,
         cluster: &ClusterName,
@@ -414,17 +435,17 @@ impl Ledger {
         in_order(self.attachments.of_pod(cluster, namespace, pod))
     }
 
-    /// What is true of the whole cluster.
+    /// Returns the row with the cluster-wide state.
     pub fn cluster_row(&self) -> Cluster {
         self.cluster_row
     }
 
-    /// The value of the tag that marks this cluster's new ENIs.
+    /// Returns the value of the cloud tag that marks this cluster's new ENIs.
     pub fn cloud_owner(&self) -> String {
         self.cluster_row.cloud_owner(self.cluster())
     }
 
-    /// The pods that use ENIs, sorted, as "shop/web-0 on worker-1".
+    /// Returns the pods that use ENIs, sorted and formatted like "shop/web-0 on worker-1".
     pub fn pods_on_enis(&self) -> Vec<String> {
         let mut pods = std::collections::BTreeSet::new();
         for node in self.nodes().filter(|node| node.pool.is_some()) {
@@ -436,27 +457,29 @@ impl Ledger {
         pods.into_iter().collect()
     }
 
-    /// The version that the log is written at.
+    /// Returns the cluster version, which determines the format and the features that the log may
+    /// use.
     pub fn version(&self) -> ClusterVersion {
         self.cluster_row.version
     }
 
-    /// A replica.
+    /// Returns the server (Raft member) with this ID.
     pub fn member(&self, id: MemberId) -> Option<&Arc<Member>> {
         self.members.get(&id)
     }
 
-    /// All replicas, by id.
+    /// Returns all servers (Raft members), ordered by ID.
     pub fn members(&self) -> impl Iterator<Item = &Arc<Member>> {
         self.members.values()
     }
 
-    /// What a request with an id answered, if it is still remembered.
+    /// Returns the stored result of the request with this ID, unless it has expired.
     pub fn request(&self, principal: &Principal, id: &RequestId) -> Option<&Arc<RequestResult>> {
         self.requests.get(principal, id)
     }
 
-    /// The ledger time at which `Expire` first has something to do; none = nothing waits.
+    /// Returns the earliest ledger time at which a row expires, so that an `Expire` command is
+    /// needed. Returns `None` if nothing is scheduled.
     pub fn next_due_ms(&self) -> Option<u64> {
         let cooling = self.addresses.cooling().next().map(|due| due.0);
         let claim = self.claims_due().next().map(|due| due.0);
@@ -468,7 +491,9 @@ impl Ledger {
             .min()
     }
 
-    /// Addresses of a vSwitch for which hosts on a link answer, and who: the first that is due first. It walks over what cools.
+    /// Returns the vSwitch's addresses for which an unknown host on a link answered, each with that
+    /// host's MAC address, in order of expiry. This scans the queue of all addresses that are
+    /// waiting to become free.
     pub fn strangers(
         &self,
         vswitch: VSwitchId,
@@ -484,12 +509,12 @@ impl Ledger {
         all.filter(of_it).map(|(number, by)| (address(number), by))
     }
 
-    /// When the first cooling address is due.
+    /// Returns the ledger time at which the next released address becomes reusable.
     pub fn next_cooling_due_ms(&self) -> Option<u64> {
         self.addresses.cooling().next().map(|due| due.0)
     }
 
-    /// How many rows of each kind there are, for metrics.
+    /// Returns the number of rows of each kind, for metrics.
     pub fn sizes(&self) -> Sizes {
         Sizes {
             vswitches: self.vswitches.len(),
@@ -511,31 +536,31 @@ impl Ledger {
     }
 }
 
-/// How many rows of each kind there are.
+/// The number of rows of each kind in the ledger.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
     pub vswitches: usize,
     pub nodes: usize,
-    /// Addresses that were ever used.
+    /// The number of addresses that have a row.
     pub addresses: usize,
-    /// Those of them that cool, or are foreign for a time.
+    /// The number of addresses that are waiting to become free at a set time.
     pub cooling: usize,
-    /// Live allocations.
+    /// The number of current allocations.
     pub allocations: usize,
     pub claims: usize,
-    /// Those of them of which somebody else has an address.
+    /// The number of claims whose address was taken by something else in the cloud.
     pub claims_lost: usize,
-    /// DELs that are remembered.
+    /// The number of recorded DELs.
     pub tombstones: usize,
-    /// Request results that are remembered.
+    /// The number of stored request results.
     pub requests: usize,
-    /// Registered replicas of the cluster.
+    /// The number of registered servers.
     pub members: usize,
-    /// Sandboxes that live with addresses not their own.
+    /// The number of sandboxes that were reported after a recovery and do not fit the ledger.
     pub strays: usize,
-    /// ENIs of ours.
+    /// The number of ENIs that Berth manages.
     pub enis: usize,
-    /// Jobs under way.
+    /// The number of running cloud jobs.
     pub jobs: usize,
     pub node_pools: usize,
     pub pod_networkings: usize,

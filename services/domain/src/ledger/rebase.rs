@@ -1,4 +1,6 @@
-//! Continues an older ledger's history up to a ledger that was recovered from a newer copy, so that the history still replays.
+//! Continues a backup's history after a restore that also applied a newer copy of the claims and
+//! settings. It writes the difference as events, so that replaying the history still reproduces the
+//! ledger.
 
 use super::{Ledger, Record};
 use crate::event::{EventGroup, chained};
@@ -8,11 +10,13 @@ use crate::stored;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Keeps each event group small enough for a page of the history.
+/// The maximum number of changes in each generated event group, so that a group fits into one page
+/// of a history query.
 const CHANGES_PER_GROUP: usize = 64;
 
 impl Ledger {
-    /// Moves this ledger onto the history of `older`, and returns the groups that lead from there to it. `recovery` is its last group.
+    /// Makes this ledger's history continue that of `older`, and returns the event groups that lead
+    /// from `older` to this state. `recovery` is this ledger's last event group.
     pub fn rebase(&mut self, older: &Self, recovery: &EventGroup) -> Vec<EventGroup> {
         if let Some(row) = self.recoveries.last.as_mut().map(Arc::make_mut) {
             row.copied = Some(row.follows);
@@ -45,9 +49,10 @@ impl Ledger {
         groups
     }
 
-    /// The changes that create all rows but the recovery, each after those that it refers to.
+    /// Returns the changes that would create all rows except the recovery, in snapshot order.
     fn creations(&self) -> impl Iterator<Item = Change> {
-        // A snapshot has a large vSwitch in several records.
+        // Take the vSwitches from the ledger directly, because a snapshot splits a large one into
+        // several records.
         let vswitches = self.vswitches().cloned().map(Record::VSwitch);
         let others = self
             .records()
@@ -56,7 +61,8 @@ impl Ledger {
     }
 }
 
-/// Removals come first, from the last row to the first, so that no name or address is in use twice in between.
+/// Returns the changes that turn `older` into `newer`. Removals come first and in reverse order, so
+/// that no name or address is used twice in between.
 fn difference(older: &Ledger, newer: &Ledger) -> Vec<Change> {
     let key = |row: &Change| stored::to_bytes(&row.key());
     let mut left: BTreeMap<_, _> = older
@@ -84,7 +90,8 @@ fn difference(older: &Ledger, newer: &Ledger) -> Vec<Change> {
     removals.chain(changes).collect()
 }
 
-/// Whether the row keeps its place in all indexes.
+/// Returns true if the row can be updated in place without changing its index entries. Otherwise it
+/// must be removed and created again.
 fn can_update(old: &Change, new: &Change) -> bool {
     match (old, new) {
         (Change::Address { .. }, _) => false,

@@ -1,4 +1,5 @@
-//! The ledger as plain rows in a fixed order, for snapshots and digests, and back.
+//! Converts the ledger to and from a sequence of records in a fixed order, for snapshots and
+//! digests.
 
 mod compact;
 mod digest;
@@ -19,11 +20,13 @@ use crate::stored::{self, stored};
 use crate::version::{BASE, CARE, CLOUD, ClusterVersion, MACHINES, STATIC};
 use std::sync::Arc;
 
-/// The newest form of the records. Older ones are brought up to it by [`UPGRADES`], newer ones are refused.
+/// The newest version of the snapshot format. [`UPGRADES`] converts older snapshots, and newer ones
+/// are refused.
 pub const STATE_VERSION: u32 = 6;
 
-/// The form in which a ledger at this cluster version is written: one that every member can read, so that a program of
-/// the version before can go on with the directory until the version is raised.
+/// Returns the snapshot format version to write at this cluster version. Every member can read that
+/// format, so the previous release can still use the data directory until the cluster version is
+/// raised.
 pub fn state_version(version: ClusterVersion) -> u32 {
     match version {
         BASE => 1,
@@ -36,50 +39,56 @@ pub fn state_version(version: ClusterVersion) -> u32 {
 }
 
 stored! {
-    /// The first record.
+    /// The first record of a snapshot.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SnapshotHeader {
-        /// The form of the records: [`state_version`] of the ledger's cluster version.
+        /// The snapshot's format version, which [`state_version`] derives from the cluster version.
         pub state_version: u32 = 1,
-        /// Which cluster's ledger.
+        /// The ID of the cluster that the ledger belongs to.
         pub cluster: ClusterId = 2,
-        /// The last revision in it.
+        /// The latest revision that the snapshot includes.
         pub revision: Revision = 3,
-        /// The hash of the history up to it.
+        /// The hash of the history up to that revision.
         pub chain: Chain = 4,
-        /// ms; drives every expiry.
+        /// The ledger time of the snapshot, in ms. This clock drives every expiry.
         pub ledger_time_ms: u64 = 5 => unhashed,
-        /// ms since 1970; only shown.
+        /// The wall-clock time of the snapshot, in ms since 1970.
         pub wall_time_ms: u64 = 6 => unhashed,
     }
 }
 
 stored! {
-    /// Some records of a snapshot, in order. Chunks that stand one behind the other are one.
+    /// A consecutive part of a snapshot's records. Concatenating encoded chunks gives a valid chunk
+    /// again.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct Chunk {
-        /// They come in the order of [`Records`], so that a row comes after those it names.
+        /// The records, in the order of [`Records`], so that each row comes after the rows that are
+        /// needed to load it.
         pub records: Vec<Record> = 1,
-        /// Alone in the last chunk, and not of the ledger: a new leader waits for the facts of these.
+        /// The Kubernetes clusters whose state a new leader must wait to receive from the operator.
+        /// This is not ledger data, and is stored alone in the last chunk.
         pub clusters_with_facts: Vec<ClusterName> = 2,
     }
 }
 
-/// All records of a frozen ledger, made as they are asked for: it owns a clone and may go to another thread.
+/// An iterator that lazily produces all records of a ledger. It owns a clone of the ledger, so it
+/// can move to another thread.
 #[derive(Debug)]
 pub struct Records {
     ledger: Ledger,
-    /// Of the kind at hand.
+    /// The records of the current batch that have not been returned yet.
     waiting: std::vec::IntoIter<Record>,
-    /// The slots of the allocations that are still to come.
+    /// The slots of the allocations that have not been returned yet.
     slots: std::vec::IntoIter<u32>,
     part: Part,
     is_compact: bool,
-    /// The addresses that [`Record::Bound`] has covered; sorted after the last allocation.
+    /// The addresses that need no record, because a [`Record::Bound`] covers them. The list is
+    /// sorted after the last allocation.
     implied: Vec<u128>,
 }
 
-/// In this order; within a kind by what names the row, but allocations by generation, tombstones by expiry.
+/// The sections of a snapshot, in order. Rows within a section are sorted by key, except that
+/// allocations are sorted by generation and tombstones by expiry time.
 #[derive(Clone, Copy, Debug)]
 enum Part {
     Header,
@@ -108,9 +117,11 @@ enum Part {
     End,
 }
 
-/// Rows made at once: a snapshot of millions must not be in memory twice.
+/// The number of claims or addresses that are converted to records in one batch, so that a large
+/// ledger is never in memory twice.
 const STRIDE: usize = 4_096;
-/// Nodes named by one record of a recovery.
+/// The maximum number of waiting nodes in one snapshot record of a recovery, so that the record
+/// fits into a chunk.
 const WAITING_MAX: usize = 1_000;
 
 // === impl Records ===
@@ -150,7 +161,8 @@ impl Records {
                 let rows = ledger.claim_templates().cloned();
                 (rows.map(Record::ClaimTemplate).collect(), Part::Quotas)
             }
-            // Before the allocations, which are then counted as they come.
+            // Quotas come before allocations, so that the loader can count each allocation as it
+            // arrives.
             Part::Quotas => (
                 ledger.quotas().cloned().map(Record::Quota).collect(),
                 Part::Nodes,
@@ -216,7 +228,8 @@ impl Records {
         })
     }
 
-    /// Returns only a few allocations, so that they are still in the processor's cache when they are encoded.
+    /// Returns the next small batch of allocation records. Small batches are still in the CPU cache
+    /// when they are encoded.
     fn allocations(&mut self) -> (Vec<Record>, Part) {
         let ledger = &self.ledger;
         let slots = self.slots.by_ref().take(warm::TOGETHER);
@@ -290,7 +303,8 @@ fn tombstones(ledger: &Ledger) -> Vec<Record> {
     rows.into_iter().cloned().map(Record::Tombstone).collect()
 }
 
-/// A record has to fit a chunk: each names some of those that it waits for.
+/// Splits a recovery into records that each fit into a snapshot chunk. Each record lists some of
+/// the nodes that the recovery waits for.
 fn parts(row: &Arc<Recovery>) -> Vec<Record> {
     let waiting: Vec<NodeId> = row.waiting.iter().copied().collect();
     if waiting.len() <= WAITING_MAX {
@@ -314,19 +328,19 @@ fn requests(ledger: &Ledger) -> Vec<Record> {
 // === impl Chunk ===
 
 impl Chunk {
-    /// As snapshots and backups hold it.
+    /// Encodes the chunk as it is stored in snapshots and backups.
     pub fn to_bytes(&self) -> Vec<u8> {
         stored::to_bytes(self)
     }
 
-    /// Adds a record to the bytes of a chunk.
+    /// Appends a record to an encoded chunk.
     pub fn append(bytes: &mut Vec<u8>, record: &Record) {
         let mut to = stored::Output::after(std::mem::take(bytes));
         to.one(1, record);
         *bytes = to.into_bytes();
     }
 
-    /// From what a snapshot held.
+    /// Decodes a chunk from a snapshot or backup.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, stored::Error> {
         stored::from_bytes(bytes, "a snapshot's chunk")
     }
@@ -346,7 +360,8 @@ impl Ledger {
         }
     }
 
-    /// The form of the first release has no such record: its cluster is at the first version.
+    /// Returns the record with the cluster-wide state. Returns nothing at cluster version 1, whose
+    /// snapshot format has no such record.
     pub(super) fn cluster_record(&self) -> Vec<Record> {
         let is_there = state_version(self.version()) > 1;
         is_there
@@ -355,7 +370,7 @@ impl Ledger {
             .collect()
     }
 
-    /// All rows in a fixed order, of the ledger as it is now.
+    /// Returns all rows of the current state as records, in a fixed order.
     pub fn records(&self) -> Records {
         Records {
             ledger: self.clone(),

@@ -1,4 +1,5 @@
-//! The last recovery, and the sandboxes that live with addresses not their own, found by key and by address.
+//! Stores the most recent recovery and the strays, with indexes by interface and address. A stray
+//! is a running sandbox that a node reported after a recovery, and that does not fit the ledger.
 
 use crate::address::number;
 use crate::id::{AttachmentKey, NodeId};
@@ -9,7 +10,8 @@ use std::sync::Arc;
 
 type Place = (Arc<AttachmentKey>, NodeId);
 
-/// Small and rarely changed: plain maps, copied whole when a snapshot shares them.
+/// The most recent recovery, and the reported sandboxes that do not fit the ledger. They are few
+/// and rarely change, so they use plain maps that are copied in full if a snapshot shares them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Recoveries {
     pub(crate) last: Option<Arc<Recovery>>,
@@ -57,7 +59,8 @@ impl Recoveries {
         }
     }
 
-    /// All, by key and node.
+    /// Returns all strays (reported sandboxes that do not fit the ledger), ordered by interface and
+    /// node.
     pub(crate) fn strays(&self) -> impl Iterator<Item = &Arc<Stray>> {
         self.strays.values()
     }
@@ -66,9 +69,10 @@ impl Recoveries {
         self.strays.len()
     }
 
-    /// Those of a key, by node.
+    /// Returns the strays (reported sandboxes that do not fit the ledger) with this interface key,
+    /// ordered by node.
     pub(crate) fn of_key(&self, key: &AttachmentKey) -> impl Iterator<Item = &Arc<Stray>> {
-        // Every DEL asks, and mostly there are none: then no key is copied.
+        // Avoid cloning the key if the map is empty, which is the usual case. Every DEL calls this.
         let first = (!self.strays.is_empty()).then(|| (Arc::new(key.clone()), NodeId(0)));
         let rows = first
             .into_iter()
@@ -77,7 +81,8 @@ impl Recoveries {
             .take_while(move |row| *row.key == *key)
     }
 
-    /// Those that use an address, by key and node.
+    /// Returns the strays (reported sandboxes that do not fit the ledger) that use this address,
+    /// ordered by interface and node.
     pub(crate) fn at(&self, address: IpAddr) -> impl Iterator<Item = &Arc<Stray>> {
         let places = self.by_address.get(&number(address)).into_iter().flatten();
         places.filter_map(|place| self.strays.get(place))

@@ -1,4 +1,5 @@
-//! Results of requests that carried an id, by (principal, id), and when each is forgotten.
+//! Stores the results of requests that had an ID, with indexes by caller and ID, and by expiry
+//! time.
 
 use super::addresses::CHUNK_DUE;
 use super::index::{Index, hash};
@@ -8,12 +9,12 @@ use crate::id::{Principal, RequestId};
 use crate::row::RequestResult;
 use std::sync::Arc;
 
-/// All remembered requests.
+/// The stored results of all recent requests that had an ID.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Requests {
     rows: Slab<Arc<RequestResult>>,
     by_id: Index,
-    /// (expires, hash, slot).
+    /// The results in order of expiry, as (expiry time, hash, slot).
     due: Sorted<(u64, u64, u32), (), CHUNK_DUE>,
 }
 
@@ -41,17 +42,17 @@ impl Requests {
         self.rows.get(slot)
     }
 
-    /// All, in an order that means nothing.
+    /// Iterates over all stored results, in arbitrary order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<RequestResult>> {
         self.rows.iter().map(|(_, row)| row)
     }
 
-    /// The first to expire first: (expires, hash, slot).
+    /// Iterates over the stored results in order of expiry, as (expiry time, hash, slot).
     pub(crate) fn due(&self) -> impl Iterator<Item = (u64, u64, u32)> {
         self.due.iter().map(|(due, ())| due)
     }
 
-    /// Remembers a result, or forgets it.
+    /// Stores or removes a request's result.
     pub(crate) fn set(
         &mut self,
         principal: &Principal,

@@ -1,4 +1,4 @@
-//! The last session of each node.
+//! Stores the most recent session of each node's agent.
 
 use super::Ledger;
 use super::sorted::Sorted;
@@ -11,13 +11,15 @@ pub(crate) type Sessions = Sorted<NodeId, Arc<Session>>;
 // === impl Ledger ===
 
 impl Ledger {
-    /// The last session of a node, open or not, also of before a recovery: it says which boots are over.
+    /// Returns the node's most recent session, even if it has expired or predates a recovery. Such
+    /// a session still shows which boots have ended.
     pub fn last_session(&self, node: NodeId) -> Option<&Arc<Session>> {
         self.sessions.get(&node)
     }
 
-    /// The last session of a node, open or not. What was open when the cluster was restored had perhaps expired after the
-    /// backup, and its addresses had gone over: it is none.
+    /// Returns the node's most recent session, open or expired, unless it predates the last
+    /// recovery. A restored session cannot be trusted, because it may have expired after the
+    /// backup, and its addresses may have moved.
     pub fn session(&self, node: NodeId) -> Option<&Arc<Session>> {
         let began = self.recovery().map(|recovery| recovery.began);
         let row = self.last_session(node)?;
@@ -26,17 +28,20 @@ impl Ledger {
             .then_some(row)
     }
 
-    /// The session in which a node's agent speaks for it now.
+    /// Returns the node's session if it is currently open.
     pub fn open_session(&self, node: NodeId) -> Option<&Arc<Session>> {
         self.session(node).filter(|row| row.expired.is_none())
     }
 
-    /// The last session of every node that ever had one, by node.
+    /// Iterates over the most recent sessions of the nodes whose ID is at least `node`, in order of
+    /// node ID.
     pub fn sessions_from(&self, node: NodeId) -> impl Iterator<Item = &Arc<Session>> {
         self.sessions.from(node).map(|(_, row)| row)
     }
 
-    /// Whether networks have changed their fencing since the agent has fenced what it was told of, or a claim was made for what a pod had.
+    /// Returns true if the agent's fences may be out of date. That happens if a vSwitch's `lease`
+    /// setting has changed since the agent's last confirmation, or if a running pod's address has
+    /// become static.
     pub fn is_told_otherwise(&self, session: &Session) -> bool {
         let told = session.told();
         let later = |vswitch: &Arc<VSwitch>| vswitch.lease.since > told;

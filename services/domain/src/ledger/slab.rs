@@ -1,10 +1,11 @@
-//! Rows by slot number. Indexes name a row by its slot: four bytes without a pointer.
+//! A slab that stores rows by slot number. Indexes refer to a row by its slot, which takes only
+//! four bytes.
 //!
-//! A slot's number means nothing outside one replica: it must not leave the ledger, and no decision may depend on it.
+//! Slot numbers differ between replicas, so no output and no decision may depend on them.
 
 use super::layered::Layered;
 
-/// Rows by slot.
+/// Stores rows by slot number, and reuses the slots of removed rows.
 #[derive(Clone, Debug)]
 pub(crate) struct Slab<T, const SEGMENT: usize = 1024> {
     entries: Layered<Entry<T>, SEGMENT>,
@@ -50,14 +51,15 @@ impl<T: Clone, const SEGMENT: usize> Slab<T, SEGMENT> {
         }
     }
 
-    /// Puts a row into a vacant slot.
+    /// Stores a row in a vacant or new slot, and returns the slot number.
     pub(crate) fn insert(&mut self, row: T) -> u32 {
         self.length += 1;
         let vacant = self
             .vacant
             .and_then(|slot| Some((slot, self.entries.get_mut(slot as usize)?)));
         let Some((slot, entry)) = vacant else {
-            // Four billion rows would be terabytes: the memory ends long before the numbers.
+            // The cast cannot overflow in practice, because four billion rows would need terabytes
+            // of memory.
             return self.entries.push(Entry::Row(row)) as u32;
         };
         if let Entry::Vacant { next } = std::mem::replace(entry, Entry::Row(row)) {
@@ -66,12 +68,13 @@ impl<T: Clone, const SEGMENT: usize> Slab<T, SEGMENT> {
         slot
     }
 
-    /// Replaces the row of a slot that has one.
+    /// Replaces the row in an occupied slot, and returns the old row. Returns `None` if the slot is
+    /// vacant.
     pub(crate) fn replace(&mut self, slot: u32, row: T) -> Option<T> {
         Some(std::mem::replace(self.get_mut(slot)?, row))
     }
 
-    /// Takes the row out; the slot will be used again.
+    /// Removes and returns the row. Its slot will be reused.
     pub(crate) fn remove(&mut self, slot: u32) -> Option<T> {
         self.get(slot)?;
         let vacant = Entry::Vacant { next: self.vacant };
@@ -84,7 +87,7 @@ impl<T: Clone, const SEGMENT: usize> Slab<T, SEGMENT> {
         Some(row)
     }
 
-    /// All, in an order that means nothing.
+    /// Iterates over all rows with their slots, in arbitrary order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
         let entries = self.entries.iter().enumerate();
         entries.filter_map(|(slot, entry)| match entry {

@@ -1,25 +1,30 @@
-//! A sorted map in chunks behind `Arc`: a clone shares all chunks, and a change copies one chunk that is shared.
+//! A sorted map that is stored in shared chunks. A clone shares all chunks, and a later change
+//! copies only the affected chunk.
 //!
-//! `std`'s maps copy everything on a clone; a pause of hundreds of milliseconds with a million rows.
+//! The standard library's maps copy everything when cloned, which would take hundreds of
+//! milliseconds with a million rows.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// A chunk is copied by the first change after a clone: small enough to take about a microsecond,
-/// large enough that a million rows make only some thousand chunks to share on a clone.
+/// The default number of entries in a chunk. It is small enough that copying a chunk takes about a
+/// microsecond, and large enough that a million rows need only a few thousand chunks.
 const CHUNK_DEFAULT: usize = 128;
 
-/// Keys in order, each with a value.
+/// A sorted map with cheap clones, which copies its chunks on write.
 #[derive(Clone, Debug)]
 pub(crate) struct Sorted<K, V, const CHUNK: usize = CHUNK_DEFAULT> {
-    /// The first key of each chunk; kept apart so that a search stays in a few cache lines.
+    /// The first key of each chunk. They are stored separately, so that a search touches few cache
+    /// lines.
     firsts: Vec<K>,
-    /// Never empty ones. Deques, because a queue of what is due changes at its ends.
+    /// The chunks, none of which is empty. They are deques, because expiry queues change at both
+    /// ends.
     chunks: Vec<Arc<VecDeque<(K, V)>>>,
     length: usize,
 }
 
-/// Makes a shared chunk this map's own, with room for growth.
+/// Returns the chunk for modification. If it is shared, it is first copied, with capacity for
+/// `room` entries.
 fn own<T: Clone>(shared: &mut Arc<VecDeque<T>>, room: usize) -> &mut VecDeque<T> {
     if Arc::get_mut(shared).is_none() {
         let mut copy = VecDeque::with_capacity(room.max(shared.len()));
@@ -47,7 +52,7 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
         self.length
     }
 
-    /// The chunk in which the key is, or would be.
+    /// Returns the index of the chunk that contains the key, or that it would be inserted into.
     fn chunk_of(&self, key: &K) -> usize {
         self.firsts
             .partition_point(|first| first <= key)
@@ -55,7 +60,8 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
     }
 
     fn find(&self, key: &K) -> Option<(usize, Result<usize, usize>)> {
-        // Most keys only grow. A search for such a key would read a dozen cold cache lines.
+        // Check the end of the map first. Most new keys are greater than all others, and a binary
+        // search would cause a dozen cache misses.
         let last = self.chunks.last()?;
         if last.back().is_some_and(|row| row.0 < *key) {
             return Some((self.chunks.len() - 1, Err(last.len())));
@@ -79,7 +85,7 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
         }
     }
 
-    /// Puts a value; the one it replaces comes back.
+    /// Inserts a value, and returns the previous value for that key.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let Some((chunk, place)) = self.find(&key) else {
             self.append_chunk(key, value);
@@ -95,7 +101,8 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
         if self.chunks[chunk].len() < CHUNK {
             self.insert_at(chunk, row, (key, value));
         } else if row == CHUNK && chunk + 1 == self.chunks.len() {
-            // Growing keys fill their chunks: nothing to split.
+            // The key is greater than all others, so start a new chunk instead of splitting. This
+            // keeps chunks full when keys are inserted in order.
             self.append_chunk(key, value);
         } else {
             self.split(chunk);
@@ -148,7 +155,8 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
         Some(value)
     }
 
-    /// Two neighbours that fit in half a chunk become one, so that leftovers do not pile up.
+    /// Merges a nearly empty chunk with the next one if both fit into half a chunk, so that small
+    /// chunks do not pile up.
     fn merge(&mut self, chunk: usize) {
         if self.chunks[chunk].len() > CHUNK / 4 || chunk + 1 >= self.chunks.len() {
             return;
@@ -160,7 +168,7 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
         }
     }
 
-    /// All, in order.
+    /// Iterates over all entries in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (K, &V)> {
         self.chunks
             .iter()
@@ -168,7 +176,7 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
             .map(|(key, value)| (*key, value))
     }
 
-    /// Those from `key` on, in order.
+    /// Iterates in order over the entries whose key is at least `key`.
     pub(crate) fn from(&self, key: K) -> impl Iterator<Item = (K, &V)> {
         let chunk = self.chunk_of(&key);
         self.chunks[chunk.min(self.chunks.len())..]

@@ -1,4 +1,6 @@
-//! Which of an address' users holds it after a restore, and when strays are adopted.
+//! Decides which pod owns an address if several use it after a restore, and when strays are
+//! adopted. A stray is a running sandbox that a node reported, and that does not fit the restored
+//! ledger.
 
 use super::Ledger;
 use crate::apply::{Context, resolve_stray};
@@ -14,7 +16,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 impl Ledger {
-    /// The stray that gets an address' packets and policy rights: its only user, or the one that the lost cluster bound last.
+    /// Returns the stray (a reported sandbox that does not fit the restored ledger) that should get
+    /// the address's traffic and policy rights. That is the address's only user, or the one that
+    /// got it last before the data was lost.
     pub fn stray_holder(&self, address: IpAddr) -> Option<&Arc<Stray>> {
         if planted::has(Planted::StraysForgotten) {
             return None;
@@ -27,7 +31,8 @@ impl Ledger {
             let is_unreported = self
                 .recovery()
                 .is_some_and(|row| row.waiting.contains(&bound.node));
-            // Any node can begin such a recovery, so its word must not take a dynamic address that another node has confirmed.
+            // Any single node can trigger a recovery from a rollback. So its report must not take a
+            // dynamic address that another node has confirmed.
             let is_confirmed = bound.claim.is_none()
                 && bound.node != best.node
                 && self
@@ -39,19 +44,22 @@ impl Ledger {
         (equals.count() == 1 && self.holder(address).is_none_or(gives_way)).then_some(best)
     }
 
-    /// Every address that has a [`Self::stray_holder`].
+    /// Returns each address that has a [`Self::stray_holder`], together with that sandbox.
     pub fn stray_holders(&self) -> impl Iterator<Item = (IpAddr, &Arc<Stray>)> {
         let addresses = self.strays().flat_map(|stray| &stray.addresses);
         addresses.filter_map(|address| Some((*address, self.stray_holder(*address)?)))
     }
 
-    /// The strays that a node's agent keeps. It has forgotten those from before cluster version 7.
+    /// Returns the node's strays (reported sandboxes that do not fit the restored ledger) that its
+    /// agent still tracks. The agent no longer tracks those from before cluster version 7.
     pub fn node_strays(&self, node: NodeId) -> impl Iterator<Item = &Arc<Stray>> {
         self.strays()
             .filter(move |row| row.node == node && row.details.is_some())
     }
 
-    /// Whether a stray uses the ENI, or a pod of a machine that was removed and has registered again.
+    /// Returns true if a pod uses the ENI although the ledger does not list its addresses there.
+    /// That can be a sandbox that was reported after a restore, or a pod on a machine that was
+    /// removed and has registered again.
     pub fn has_unlisted_pod(&self, eni: &Eni) -> bool {
         let instance = eni.last_instance.as_ref().filter(|_| eni.node == NO_NODE);
         let node = instance.and_then(|id| self.node_identified(id));
@@ -66,7 +74,8 @@ impl Ledger {
                 .any(|id| *id == eni.id)
     }
 
-    /// Whether a pod other than its holder may be sending from an address.
+    /// Returns true if a pod other than the address's rightful owner may be sending from it after a
+    /// restore.
     pub fn has_rival(&self, address: IpAddr) -> bool {
         self.strays_at(address).any(|stray| {
             self.stray_holder(address) != Some(stray)
@@ -75,7 +84,8 @@ impl Ledger {
         })
     }
 
-    /// The nodes that the last recovery has closed without. They may run pods that the ledger lacks.
+    /// Returns the nodes that had not reported when the last recovery closed. They may run pods
+    /// that the ledger lacks.
     pub fn silent_nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         let closed = self.recovery().filter(|row| row.closed.is_some());
         closed
@@ -84,12 +94,14 @@ impl Ledger {
             .filter_map(|id| self.node(*id))
     }
 
-    /// Whether a node can still add sandboxes that the restored ledger lacks. With its first session its agent takes the ledger's list.
+    /// Returns true if the node can still report sandboxes that the restored ledger lacks. That
+    /// ends with its first session after the recovery, when its agent accepts the ledger's list.
     pub fn accepts_late_report(&self, node: NodeId) -> bool {
         self.version() >= AUDIT && self.recovery().is_some() && self.session(node).is_none()
     }
 
-    /// Whether a bind or claim of this generation comes from the backup or the copy, and the lost cluster bound the stray after it.
+    /// Returns true if the allocation or claim with this generation was restored from old data, and
+    /// the reported sandbox `stray` got its addresses later.
     pub(crate) fn is_outdated_by(&self, generation: Generation, stray: &Stray) -> bool {
         let is_restored = self
             .recovery()
@@ -100,7 +112,8 @@ impl Ledger {
                 .is_some_and(|bind| bind.generation > generation)
     }
 
-    /// Whether its static address has passed to a later holder, which took a proof that this one is silent.
+    /// Returns true if a reported sandbox's static address has since gone to a newer pod. That
+    /// required proof that this sandbox could no longer use the address.
     pub(crate) fn is_superseded(&self, stray: &Stray) -> bool {
         let Some(bind) = stray.bind().filter(|bind| !bind.is_standby) else {
             return false;
@@ -118,8 +131,11 @@ impl Ledger {
         })
     }
 
-    /// Runs after each command, whose groups begin at `first`. It waits for the last report, so their order does not matter.
-    /// Each step is a group of its own, decided on the result of the one before.
+    /// Adopts or removes strays (reported sandboxes that did not fit the restored ledger) where
+    /// possible. It runs after each command, whose event groups begin at index `first`.
+    ///
+    /// It waits until all nodes have reported, so that the order of the reports does not matter.
+    /// Each step gets its own event group, and sees the result of the previous step.
     pub(super) fn resolve_strays(&mut self, groups: &mut Vec<EventGroup>, first: usize) {
         if self.recoveries.strays_len() == 0 || self.version() < AUDIT || self.is_recovering() {
             return;
@@ -169,7 +185,9 @@ fn is_standby(stray: &Stray) -> bool {
     stray.bind().is_some_and(|bind| bind.is_standby)
 }
 
-/// An older agent names no generation, but reports only what its servers listed.
+/// Ranks the reported sandboxes that use the same address, so that the newest active one is
+/// highest. An older agent reports no generation, but only reports sandboxes that the servers still
+/// listed. So those rank above sandboxes marked `OLDEST`.
 fn rank(stray: &Stray) -> impl Ord + use<> {
     let generation = stray.bind().map(|bind| bind.generation);
     (
@@ -179,7 +197,8 @@ fn rank(stray: &Stray) -> impl Ord + use<> {
     )
 }
 
-/// The history shows the steps as parts of the nodes' reports, by whoever made them possible.
+/// Builds the proposal under which the history records the steps that resolve reported sandboxes.
+/// They appear as node reports, from the caller whose command triggered them.
 fn in_the_name_of(cause: &EventGroup) -> Proposal {
     Proposal {
         principal: cause.principal.clone(),

@@ -1,4 +1,4 @@
-//! vSwitches by id, by name and by the address in them, each with its counts.
+//! Stores the vSwitches with their address counts, with indexes by ID, name and address range.
 
 use super::counts::{Counts, FamilyCounts};
 use super::sorted::Sorted;
@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Entries are pointers to more; short chunks keep the copy of one cheap.
+/// The chunk size of the vSwitch map. Short chunks are cheap to copy after a clone, because each
+/// entry is only a pointer.
 const CHUNK: usize = 32;
 
 #[derive(Clone, Debug)]
@@ -22,11 +23,11 @@ pub(crate) struct Entry {
 pub(crate) struct VSwitches {
     rows: Sorted<VSwitchId, Arc<Entry>, CHUNK>,
     by_name: Arc<BTreeMap<VSwitchName, VSwitchId>>,
-    /// First number of a subnet → its last, whose it is.
+    /// Maps the first address of each subnet to its last address and its vSwitch.
     spans: Arc<BTreeMap<u128, (u128, VSwitchId)>>,
 }
 
-/// The counts of a vSwitch nobody has used.
+/// Returns the address counts that the vSwitch would have if no address were used.
 pub(crate) fn fresh(row: &VSwitch) -> Counts {
     let count = |subnet: &Subnet| {
         let inside = |range: &&AddressRange| subnet.contains(range.first);
@@ -59,23 +60,24 @@ impl VSwitches {
         self.by_name.get(name).copied()
     }
 
-    /// In the order of their making.
+    /// Iterates over the vSwitches in order of creation.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.rows.iter().map(|(_, entry)| &**entry)
     }
 
-    /// The one whose subnet has this number.
+    /// Returns the vSwitch whose subnet contains this address, which is given as a number.
     pub(crate) fn containing(&self, number: u128) -> Option<VSwitchId> {
         self.overlapping((number, number))
     }
 
-    /// One whose subnet has some number of the span.
+    /// Returns a vSwitch whose subnet overlaps this inclusive range of addresses, if any.
     pub(crate) fn overlapping(&self, (first, last): (u128, u128)) -> Option<VSwitchId> {
         let (_, (end, id)) = self.spans.range(..=last).next_back()?;
         (*end >= first).then_some(*id)
     }
 
-    /// Makes a vSwitch known, or forgets it. Its counts are those of one nobody has used.
+    /// Stores or removes a vSwitch. Its counts are reset as if no address were used, so the caller
+    /// must count the used addresses again.
     pub(crate) fn set(&mut self, id: VSwitchId, after: Option<Arc<VSwitch>>) {
         if let Some(before) = self.get(id).map(|entry| entry.row.clone()) {
             Arc::make_mut(&mut self.by_name).remove(&before.name);
@@ -98,7 +100,8 @@ impl VSwitches {
         self.rows.insert(id, Arc::new(Entry { row, counts }));
     }
 
-    /// One address goes from one state to another.
+    /// Updates the vSwitch's counts after one address has changed from the state `before` to
+    /// `after`.
     pub(crate) fn pass(&mut self, id: VSwitchId, family: Family, before: Phase, after: Phase) {
         let entry = self.rows.get_mut(&id).map(Arc::make_mut);
         if let Some(counts) = entry.and_then(|entry| entry.counts.family_mut(family)) {
@@ -117,12 +120,12 @@ impl VSwitches {
 // === impl VSwitch ===
 
 impl VSwitch {
-    /// Its subnets, IPv4 first.
+    /// Returns the vSwitch's subnets, IPv4 first.
     pub fn subnets(&self) -> impl Iterator<Item = &Subnet> {
         self.ipv4.iter().chain(&self.ipv6)
     }
 
-    /// Its families, IPv4 first.
+    /// Returns the vSwitch's IP families, IPv4 first.
     pub fn families(&self) -> impl Iterator<Item = Family> {
         self.subnets().map(Subnet::family)
     }
@@ -134,12 +137,12 @@ impl VSwitch {
         }
     }
 
-    /// Whether the address lies in one of its subnets, excluded or not.
+    /// Returns true if the address is in one of the vSwitch's subnets, even if it is excluded.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.subnets().any(|subnet| subnet.contains(address))
     }
 
-    /// Whether the address is one that is never given out.
+    /// Returns true if the address is in an excluded or reserved range, and so is never assigned.
     pub fn excludes(&self, address: IpAddr) -> bool {
         let after = self
             .excluded

@@ -1,4 +1,5 @@
-//! Snapshots without the records of bound addresses, which only repeat their allocations and would be half of all records.
+//! Compact snapshots, which omit the records of assigned addresses. Those only repeat their
+//! allocations, and would be half of all records.
 
 use super::Records;
 use crate::address::number;
@@ -10,7 +11,9 @@ use crate::version::MACHINES;
 // === impl Ledger ===
 
 impl Ledger {
-    /// As [`Ledger::records`], with [`super::Record::Bound`] wherever it says the same, if every member can read that.
+    /// Like [`Ledger::records`], but merges an allocation and its addresses into one
+    /// [`super::Record::Bound`] where possible. It does so only from cluster version 5 on, when
+    /// every member can read that.
     pub fn compact_records(&self) -> Records {
         Records {
             is_compact: self.version() >= MACHINES,
@@ -18,7 +21,8 @@ impl Ledger {
         }
     }
 
-    /// Whether the rows of its addresses say just that they are bound to it. A ledger that needs a repair has others.
+    /// Returns true if all of the allocation's addresses are recorded as bound to it, so that they
+    /// need no records of their own. This is false only in an inconsistent ledger.
     pub(super) fn stands_for_addresses(&self, at: u32, row: &Allocation) -> bool {
         row.addresses.iter().map(|address| number(*address)).all(|number| {
             let place = self.addresses.get(number);

@@ -1,4 +1,5 @@
-//! The records' canonical bytes, hashed: the same on every replica at the same revision.
+//! Computes a hash of the ledger's contents, which is the same on every replica at the same
+//! revision.
 
 use super::Record;
 use crate::event::Writer;
@@ -7,8 +8,8 @@ use crate::ledger::Ledger;
 // === impl Ledger ===
 
 impl Ledger {
-    /// A digest of all rows, the revision and the chain, for comparing replicas at the same revision.
-    /// The two times are not in it: they pass without a revision.
+    /// Returns a hash of all rows, the revision and the history's hash, for comparing replicas at
+    /// the same revision. The two clocks are left out, because they advance without a new revision.
     pub fn digest(&self) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new();
         let mut bytes = Vec::new();
@@ -21,7 +22,8 @@ impl Ledger {
     }
 }
 
-/// A header has no number. What names a tombstone or a request is hashed before it: in a change it stands there anyway.
+/// Writes the bytes to hash for one record. The header gets no variant number. Tombstones and
+/// request results get their key first, because their own hash leaves it out.
 fn hash(record: &Record, to: &mut Writer<'_>) {
     match record {
         Record::Header(header) => to.put(header),

@@ -1,4 +1,5 @@
-//! Loads a ledger from its records. It takes whatever a ledger can write, also a state that breaks a rule.
+//! Loads a ledger from snapshot records. It accepts every state that a ledger can write, even one
+//! that violates an invariant.
 
 use super::{Record, SnapshotHeader, UPGRADES, Upgrade, upgrade, vswitch};
 use crate::address::{address, number};
@@ -11,12 +12,12 @@ use std::sync::Arc;
 // === impl Ledger ===
 
 impl Ledger {
-    /// A ledger of the records of one.
+    /// Builds a ledger from the records of a snapshot.
     pub fn from_records(records: impl IntoIterator<Item = Record>) -> Result<Self, Error> {
         Self::from_older_records(records, UPGRADES)
     }
 
-    /// The same, with the steps from older forms given.
+    /// Like `from_records`, but uses the given steps to convert older snapshot formats.
     pub(super) fn from_older_records(
         records: impl IntoIterator<Item = Record>,
         upgrades: &[Upgrade],
@@ -51,7 +52,8 @@ impl Ledger {
         ledger
     }
 
-    /// A snapshot that lost its cluster record must not set the cluster back to the first version.
+    /// Checks that the cluster version matches the snapshot's format. Otherwise a snapshot that
+    /// lost its cluster record would reset the cluster to version 1.
     fn is_of_its_form(&self, header: &SnapshotHeader) -> Result<(), Error> {
         let version = header.state_version;
         let what = match (version > 1, self.version() > BASE) {
@@ -73,7 +75,7 @@ impl Ledger {
             after: Some(row), ..
         } = &mut change
         {
-            // Each record names some of the nodes that it waits for.
+            // A recovery can be split into several records, so merge their lists of waiting nodes.
             let known = self.recovery().filter(|known| known.number == row.number);
             if let Some(known) = known.filter(|known| !known.waiting.is_empty()) {
                 Arc::make_mut(row).waiting.extend(&known.waiting);
@@ -90,8 +92,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// An address is stored by its vSwitch and its allocation, so no ledger can write or hold one without them. Any other dangling
-    /// reference loads, and rule A20 reports it.
+    /// Rejects records that no ledger can hold, such as an address without its vSwitch or
+    /// allocation. Other dangling references are loaded, and invariant A20 reports them.
     fn check_storable(&self, record: &Record) -> Result<(), Error> {
         let contains = |id, at| {
             self.vswitch(id)

@@ -1,20 +1,21 @@
-//! Older forms of the records, brought up to today's by numbered steps, record by record.
+//! Converts the records of older snapshot formats to the current format, one version at a time.
 
 use super::{Record, STATE_VERSION};
 use crate::ledger::Error;
 
-/// From one form to the next. Each stays for as long as a snapshot of its form may be met.
+/// A conversion from one snapshot format version to the next. It must be kept for as long as
+/// snapshots of that version may exist.
 #[derive(Clone, Copy, Debug)]
 pub struct Upgrade {
-    /// The form that it reads; it makes the next one.
+    /// The format version that this step reads. It produces the next version.
     pub from: u32,
-    /// What is different, in one sentence.
+    /// A sentence that describes what changed in the format.
     pub what: &'static str,
-    /// What becomes of a record behind the header; none = it is left out.
+    /// Converts one record other than the header. It returns `None` to drop the record.
     pub record: fn(Record) -> Option<Record>,
 }
 
-/// Every step that this program knows, in order, without a gap up to [`STATE_VERSION`].
+/// All conversion steps, in order and without gaps, up to [`STATE_VERSION`].
 pub const UPGRADES: &[Upgrade] = &[
     Upgrade {
         from: 1,
@@ -44,7 +45,8 @@ pub const UPGRADES: &[Upgrade] = &[
     },
 ];
 
-/// The steps that lead from this form to today's.
+/// Returns the steps that convert the format version `found` to the current one. Returns an error
+/// if that version is not supported.
 pub(super) fn steps(upgrades: &[Upgrade], found: u32) -> Result<&[Upgrade], Error> {
     let oldest = upgrades.first().map_or(STATE_VERSION, |step| step.from);
     if !(oldest..=STATE_VERSION).contains(&found) {
@@ -57,7 +59,7 @@ pub(super) fn steps(upgrades: &[Upgrade], found: u32) -> Result<&[Upgrade], Erro
     Ok(&upgrades[(found - oldest) as usize..])
 }
 
-/// One record through all steps.
+/// Passes one record through all conversion steps.
 pub(super) fn apply(steps: &[Upgrade], record: Record) -> Option<Record> {
     let through = |record: Option<Record>, step: &Upgrade| record.and_then(step.record);
     steps.iter().fold(Some(record), through)

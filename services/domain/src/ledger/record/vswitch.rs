@@ -1,5 +1,6 @@
-//! A vSwitch with many reservations does not fit one chunk of a snapshot. From cluster version 6 on it is several records, and each
-//! further one adds reservations, excluded ranges or networks to the first.
+//! Splits a vSwitch with many reservations into several records, so that each fits into a snapshot
+//! chunk. This applies from cluster version 6 on. Each further record adds reservations, excluded
+//! ranges or networks to the first.
 
 use super::Record;
 use crate::ledger::Ledger;
@@ -7,8 +8,11 @@ use crate::row::{Notes, VSwitch};
 use crate::version::OVERLAY;
 use std::sync::Arc;
 
-/// In one record. With the longest texts and all else of the row, that is below a chunk's 60 KiB.
+/// The maximum number of reservations in one record. Even with the longest texts, the record then
+/// stays below a chunk's 60 KiB.
 const RESERVATIONS_MAX: usize = 32;
+/// The maximum number of excluded ranges in each record of a split vSwitch, so that the record fits
+/// into a snapshot chunk.
 const EXCLUDED_MAX: usize = 256;
 
 pub(super) fn records(ledger: &Ledger) -> Vec<Record> {
@@ -57,7 +61,7 @@ fn parts(row: &VSwitch) -> Vec<Arc<VSwitch>> {
     parts.chain(networks.into_iter().map(of_network)).collect()
 }
 
-/// The row so far, with what its next record adds.
+/// Merges the next record of a split vSwitch into the row that has been loaded so far.
 pub(super) fn joined(known: &VSwitch, part: &VSwitch) -> VSwitch {
     let mut row = known.clone();
     row.excluded.extend_from_slice(&part.excluded);
