@@ -1,5 +1,5 @@
-//! What a node's agent is told, so that it can serve pods while no leader answers: which addresses are its own meanwhile, and whose pods
-//! have to wait all the same.
+//! Computes what a node's agent needs to serve pods while no leader is reachable: the addresses
+//! that are lent to it, and the pods that must still wait for a leader.
 
 mod reserved;
 
@@ -15,30 +15,36 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Sets lent to one node at most: a node starts fewer pods in most outages, and what is lent is taken back only by the agent's word.
+/// The maximum number of address sets that are lent to one node. In most outages a node starts
+/// fewer pods than this, and lent addresses can be taken back only with the agent's consent.
 pub const LENT_SETS_MAX: u32 = 32;
 
-/// One address, or one of each family on the same ENI, that is lent to a node's agent.
+/// The addresses for one pod that are lent to a node's agent: one for each IP family, on the same
+/// ENI.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LentSet {
     /// The vSwitch that the addresses belong to.
     pub vswitch: Arc<VSwitch>,
-    /// On which ENI; none on a routed network.
+    /// The ENI that carries the addresses, or `None` on a routed network.
     pub eni: Option<EniId>,
-    /// IPv4 first.
+    /// The addresses, with IPv4 first.
     pub addresses: Vec<IpAddr>,
-    /// Others need it, or its place goes: the agent is to return it.
+    /// True if the agent should return the addresses, for example because other nodes need them or
+    /// their ENI is being phased out.
     pub is_wanted_back: bool,
 }
 
-/// How many sets a node's agent has: those that the node keeps warm whatever happens. What may go back to the vSwitch is not lent.
+/// Returns how many address sets should be lent to the node's agent. This is the node's minimum of
+/// pre-allocated addresses. Addresses above that minimum are not lent, because they may have to be
+/// returned.
 pub fn kept(ledger: &Ledger, node: &Node) -> u32 {
     let pool = node.pool.and_then(|id| ledger.node_pool(id));
     pool.map_or(node.warm_target, |pool| pool.idle.min)
         .min(LENT_SETS_MAX)
 }
 
-/// All that is lent to a node's agent. An address without its pair is left out, until it has one.
+/// Returns the address sets that are lent to a node's agent. With dual stack, an address is omitted
+/// until it has a partner of the other family.
 pub fn of_node(ledger: &Ledger, id: NodeId) -> Vec<LentSet> {
     let Some(node) = ledger.node(id) else {
         return Vec::new();
@@ -73,8 +79,12 @@ pub fn of_node(ledger: &Ledger, id: NodeId) -> Vec<LentSet> {
     sets
 }
 
-/// Nothing is free for others in the vSwitch, the node's pool has done with it or the ENI, it is no longer kept warm, or it is
-/// limited to namespaces, which an agent does not check.
+/// Returns true if the agent should return its lent addresses from this vSwitch and ENI. That is
+/// the case if:
+/// - the vSwitch has no free addresses left,
+/// - the vSwitch or the ENI is being phased out, or all ENIs are being returned,
+/// - the vSwitch's addresses are no longer pre-allocated, or
+/// - the vSwitch is restricted to some namespaces, which an agent does not check.
 fn has_to_go(ledger: &Ledger, node: &Node, vswitch: &VSwitch, eni: Option<&EniId>) -> bool {
     let counts = ledger.counts(vswitch.id).unwrap_or_default();
     let is_dry = counts.families().any(|(_, family)| family.free == 0);

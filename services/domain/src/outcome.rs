@@ -1,4 +1,5 @@
-//! What the ledger answers. A refusal is a value, the same on every replica; it changes nothing and takes no revision.
+//! The results of commands. A refusal is an ordinary value that is the same on every replica. It
+//! changes nothing, and uses up no revision.
 
 use crate::id::*;
 use crate::row::Allocation;
@@ -7,158 +8,163 @@ use crate::version::ClusterVersion;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// A command's answer, with the revision at which it became true.
+/// The result of a command, with the ledger revision that it applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The command's own revision if it changed something, else the current one.
+    /// The revision that the command created, or the current revision if it changed nothing.
     pub revision: Revision,
-    /// What it answers.
+    /// The command's outcome, or the reason why it was refused.
     pub result: Result<Outcome, Refusal>,
 }
 
 stored! {
-    /// What a command did.
+    /// The result of a successful command.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum Outcome {
-        /// The attachment holds these addresses. `created` is false if a repeat found them.
+        /// The pod interface has this allocation.
         Bound {
             allocation: Arc<Allocation> = 1,
-            /// False = an earlier call made it.
+            /// False if the allocation already existed, because this was a repeated request.
             created: bool = 2,
         } = 1 hashed 0,
-        /// Each of these attachments holds its addresses, in the order of the binds; false = an earlier call made it.
+        /// The allocations of several interfaces, in the order of the request. Each flag is false
+        /// if the allocation already existed.
         AllBound(bound: Vec<(Arc<Allocation>, bool)> = 1) = 50 hashed 13,
-        /// The attachment holds nothing any more. `released` is false if it held nothing before.
+        /// The release was processed.
         Released {
-            /// False = it held nothing.
+            /// False if nothing was released, for example because the interface had no allocation.
             released: bool,
         } = 2 hashed 1,
-        /// A vSwitch was made.
+        /// The vSwitch with this ID was created or updated.
         VSwitch(id: VSwitchId) = 3 hashed 2,
-        /// A node was registered.
+        /// The node with this ID was registered or updated.
         Node(id: NodeId) = 4 hashed 3,
-        /// A claim was made, with these addresses.
+        /// A claim was created or moved, and has these addresses.
         Claim {
-            /// The id of the new claim.
+            /// The claim's ID.
             id: ClaimId = 1,
-            /// IPv4 first.
+            /// The claim's addresses, with IPv4 first.
             addresses: Vec<IpAddr> = 2,
         } = 5 hashed 4,
-        /// So many rows changed by `Expire`, `Stock` or `Reclaim`; 0 = nothing was due.
+        /// The number of rows that a command such as `Expire`, `Stock` or `Reclaim` changed.
         Rows(count: u32) = 6 hashed 5,
-        /// A job was begun.
+        /// A cloud job with this ID was started.
         Job(id: JobId) = 9 hashed 8,
-        /// The node's agent has this session.
+        /// The node's agent now has this session.
         Session(epoch: SessionEpoch) = 14 hashed 12,
-        /// It was done; there is nothing to say.
+        /// The command succeeded, and has no further result.
         Done = (empty 7) hashed 6,
-        /// A node's word was taken.
+        /// A report of a node's running pods after a recovery was processed.
         Confirmed {
-            /// Sandboxes that the ledger did not know, and has taken over.
+            /// The number of reported sandboxes that the ledger lacked, and has accepted.
             adopted: u32 = 1,
-            /// Sandboxes with addresses that are not their own.
+            /// The number of reported sandboxes that conflict with the ledger.
             strays: u32 = 2,
-            /// How many nodes still owe their word; 0 = the recovery is closed.
+            /// The number of nodes that have not reported yet. 0 means that the recovery is closed.
             waiting: u32 = 3,
         } = 8 hashed 7,
     }
 }
 
-/// Why not: a closed set. `Display` is one sentence for people that names the limit and what to do.
+/// The reason why the ledger refused a command. The `Display` text is a message for users that
+/// names the problem and, where possible, what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// A field is malformed or beyond its limit.
+    /// A field is malformed or exceeds its limit.
     #[error("{field}: {reason}")]
     Invalid {
-        /// Which field, as the caller knows it.
+        /// The field's name, as the caller knows it.
         field: &'static str,
         reason: String,
     },
-    /// What was named is not there.
+    /// The requested object does not exist.
     #[error("{what} {name} does not exist")]
     NotFound { what: &'static str, name: String },
-    /// What was to be made is there.
+    /// The object to create already exists.
     #[error("{what} {name} already exists")]
     AlreadyExists { what: &'static str, name: String },
-    /// A chosen address is not what the chooser thought: choose again.
+    /// The address was chosen from a stale view of the ledger, and is no longer available. The
+    /// caller should choose again.
     #[error("address {address} was just taken by another request; try again")]
     Taken { address: IpAddr },
-    /// A specific address is in use or kept for somebody.
+    /// A specifically requested address is in use or withheld.
     #[error("address {address} is held by {holder} (state: {state})")]
     AddressInUse {
         address: IpAddr,
         state: &'static str,
-        /// Who has it, in words.
+        /// A description of what is using the address.
         holder: String,
     },
-    /// An address lies outside the vSwitch, or is excluded.
+    /// An address is outside the vSwitch, or is excluded.
     #[error("vSwitch {vswitch} cannot assign address {address}: {reason}")]
     OutOfRange {
         address: IpAddr,
         vswitch: VSwitchName,
         reason: String,
     },
-    /// The same key with other parameters.
+    /// The pod interface already has an allocation that was requested with other parameters.
     #[error(
         "pod interface {key} already has an address that was requested with other parameters; delete it first (CNI DEL, or re-create the \
          pod)"
     )]
     ParametersChanged {
-        /// The attachment that exists already.
+        /// The pod interface that already has an allocation.
         key: Arc<AttachmentKey>,
     },
-    /// The ADD was invoked before a DEL of the same attachment.
+    /// The ADD was invoked before a DEL of the same interface, or belongs to a sandbox that a newer
+    /// one has replaced.
     #[error(
         "the CNI ADD for pod interface {key} arrived too late: a DEL has already deleted the interface; no action is needed"
     )]
     Tombstone {
-        /// The attachment that was deleted.
+        /// The pod interface that was deleted.
         key: Arc<AttachmentKey>,
     },
-    /// One interface of a pod cannot be bound, so none of them was.
+    /// One of a pod's interfaces could not get addresses, so none of them did.
     #[error("interface {} of network {}: {why}; none of the pod's interfaces got an address", key.interface, key.network)]
     NotAll {
-        /// Whose bind was refused.
+        /// The interface that was refused.
         key: Arc<AttachmentKey>,
         why: Box<Refusal>,
     },
-    /// The claim's address has a holder, or its hand-over is not settled: try again at the time named.
+    /// Another pod has the claim's address, or its interface may still exist. The caller should try
+    /// again later.
     #[error(
         "claim {claim} is held by {holder}; another pod gets its address only after proof that the old one is gone (see `berthctl claim \
          show {claim}`)"
     )]
     HeldByLiveHolder {
         claim: ClaimName,
-        /// Who has it, in words.
+        /// A description of the pod that has the address.
         holder: String,
-        /// Ledger time from which on it may be had; none = not known.
+        /// The ledger time at which the address becomes available, if that is known.
         settled_at_ms: Option<u64>,
     },
-    /// The generation named is not the one that is bound.
+    /// The request refers to another generation than that of the current allocation.
     #[error(
         "allocation {key} has changed: the request is for generation {named}, but the current one is {bound}; nothing was released, \
          because the pod interface has been set up again since then"
     )]
     StaleGeneration {
-        /// The attachment that is bound with another generation.
+        /// The pod interface whose allocation has changed.
         key: Arc<AttachmentKey>,
-        /// The one in the request.
+        /// The generation in the request.
         named: Generation,
-        /// The one that lives.
+        /// The generation of the current allocation.
         bound: Generation,
     },
-    /// The node has no slot left.
+    /// The node's ENIs have no room for more addresses.
     #[error(
         "node {node} has {used} of {capacity} addresses in use, and no room for more; new pods must wait until one ends, or run on another node"
     )]
     NodeFull {
         node: NodeName,
-        /// Addresses of one family that stand there.
+        /// The number of addresses of this IP family on the node.
         used: u32,
-        /// What fits.
+        /// The number of addresses that fit on the node.
         capacity: u32,
     },
-    /// A namespace would have more than its quota.
+    /// The change would exceed a namespace's quota.
     #[error(
         "the quota of namespace {namespace} allows {limit} {what}, and it has {used}; delete pods or claims, or raise the limit in its \
          IPQuota object (without one: `berthctl quota set {namespace} --{} COUNT`)",
@@ -167,33 +173,34 @@ pub enum Refusal {
     QuotaExceeded {
         /// The namespace that has the quota.
         namespace: Namespace,
-        /// "addresses" or "static addresses".
+        /// The limit that would be exceeded: "addresses" or "static addresses".
         what: &'static str,
         used: u32,
-        /// What it may have.
+        /// The value of that limit.
         limit: u32,
     },
-    /// A vSwitch is limited to other namespaces.
+    /// The vSwitch is restricted to other namespaces.
     #[error(
         "namespace \"{namespace}\" is not allowed to use vSwitch {vswitch}; use another vSwitch, or add the namespace to spec.namespaces \
          of the VSwitch object (if there is no such object, run `berthctl vswitch set {vswitch}` with one --namespace flag for each \
          allowed namespace)"
     )]
     NamespaceNotAllowed {
-        /// The vSwitch that is limited.
+        /// The restricted vSwitch.
         vswitch: VSwitchName,
-        /// The namespace that is not on its list.
+        /// The namespace that may not use the vSwitch.
         namespace: Namespace,
     },
-    /// Two CIDRs overlap.
+    /// A requested CIDR overlaps that of another vSwitch.
     #[error("{cidr} overlaps {other} of vSwitch {vswitch}")]
     Overlap {
-        /// What was to be made.
+        /// The requested CIDR.
         cidr: String,
         other: String,
         vswitch: VSwitchName,
     },
-    /// The cluster is at an older version than the command needs: some member may not be able to apply it.
+    /// The command needs a higher cluster version, because some server may not be able to apply it
+    /// yet.
     #[error(
         "{command} needs cluster version {needed}, but the cluster is at {current}; the version rises automatically once every server runs \
          a release that supports {needed} (see `berthctl version show`)"
@@ -204,7 +211,7 @@ pub enum Refusal {
         needed: ClusterVersion,
         current: ClusterVersion,
     },
-    /// The cluster version does not go back.
+    /// The cluster version cannot be lowered.
     #[error(
         "cannot lower the cluster version from {current} to {to}: the log may contain entries that version {to} does not support; \
          keep running a release that supports version {current}"
@@ -213,68 +220,70 @@ pub enum Refusal {
         current: ClusterVersion,
         to: ClusterVersion,
     },
-    /// What a repair would mend is not broken, or not any more.
+    /// A repair was requested for an inconsistency that does not exist, or no longer does.
     #[error("{what} {name} needs no repair: {reason}")]
     NotBroken {
         what: &'static str,
         name: String,
         reason: String,
     },
-    /// A recovery is open: nothing is given out before every node has said what lives on it. Try again later.
+    /// A recovery is open, so no addresses are assigned until every node has reported its pods. The
+    /// caller should try again later.
     #[error(
         "the cluster was restored or has lost data, and assigns no addresses until every node has reported its pods; {waiting} {} not reported yet (first: \
          {first}); see `berthctl recover status`",
         if *waiting == 1 { "node has" } else { "nodes have" }
     )]
     Recovering {
-        /// How many still owe their word.
+        /// The number of nodes that have not reported yet.
         waiting: u32,
-        /// One of them, in words.
+        /// The name or description of one such node.
         first: String,
     },
-    /// A job is at another step than the one reported on: somebody was faster, or the report is late.
+    /// The report is for an earlier step or attempt of the cloud job, so it is a duplicate or has
+    /// arrived late.
     #[error(
         "ignored an outdated result for cloud job {job}, which has already moved on to step {step}, attempt {attempt}; no action is needed"
     )]
     JobMovedOn {
         job: JobId,
         step: &'static str,
-        /// How often the step was begun anew.
+        /// The job's current attempt at that step.
         attempt: u32,
     },
-    /// The node has as many ENIs as it can.
+    /// The node has no free slot for another ENI.
     #[error(
         "node {node} has {used} of {capacity} ENIs for pods, and no room for another; new pods must wait until one ends, or run on another node"
     )]
     NoEniSlot {
         node: NodeName,
-        /// ENIs that are there, or on their way in or out.
+        /// The number of ENIs on the node, including those that are being added or removed.
         used: u32,
-        /// What fits.
+        /// The number of ENIs that the node can have for pods.
         capacity: u32,
     },
-    /// The ENI has as many addresses of a family as it can.
+    /// The ENI has no room for more addresses of an IP family.
     #[error("ENI {eni} has {used} of {capacity} addresses, and no room for more")]
     EniFull {
         eni: EniNumber,
-        /// Addresses that are on it, or on their way.
+        /// The number of addresses on the ENI, including those that are being added or removed.
         used: u32,
-        /// What fits.
+        /// The number of addresses that fit on the ENI.
         capacity: u32,
     },
-    /// Who speaks for a node does so for an older boot or session of it: its word does not count any more.
+    /// The request comes from an outdated boot or session of the node.
     #[error("node {node} {reason}; its agent must open a new session, which it does by itself")]
     SessionOver {
         node: NodeName,
-        /// "now has session 12, but the request is for session 7".
+        /// The details, such as "now has session 12, but the request is for session 7".
         reason: String,
     },
-    /// Something still uses it.
+    /// The object cannot be changed or deleted, because it is still in use.
     #[error("{what} {name} is in use: {by}")]
     InUse {
         what: &'static str,
         name: String,
-        /// What uses it, in words.
+        /// A description of what is using the object, and what to do about it.
         by: String,
     },
 }

@@ -1,7 +1,9 @@
-//! An address plan before anything is made of it: which CIDRs, families, modes and types of a cluster do not go together.
+//! Checks the network plan of a future cluster for CIDRs, IP families, modes and instance types
+//! that do not work together.
 //!
-//! Most of a plan cannot be changed once the cluster is there, and the cloud finds out late: by pods without an
-//! address, or Services that nobody reaches. Pure: a plan goes in, findings come out, always in the same order.
+//! Most of these cannot be changed once the cluster exists, and mistakes show up late, as pods
+//! without an address or unreachable Services. The check is a pure function, and always returns its
+//! findings in the same order.
 
 mod addresses;
 mod finding;
@@ -18,59 +20,61 @@ use crate::id::{InstanceType, NodePoolName, VSwitchName, Zone};
 use ipnet::IpNet;
 use std::collections::BTreeMap;
 
-/// What a cluster is to be.
+/// The planned network settings of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Which families pods and Services have.
+    /// The IP families that pods and Services have.
     pub stack: Stack,
-    /// None = not said; then what depends on it is not checked.
+    /// The Kubernetes version. If `None`, the checks that depend on it are skipped.
     pub kubernetes: Option<KubernetesVersion>,
-    /// Where nodes have their primary ENIs.
+    /// The vSwitches for the nodes' primary ENIs.
     pub node_vswitches: Vec<PlannedVSwitch>,
-    /// Where pods have their addresses; they may be the nodes' own.
+    /// The vSwitches for the pods' addresses. They may be the same as those of the nodes.
     pub pod_vswitches: Vec<PlannedVSwitch>,
     /// The Services' IPv4 CIDR.
     pub service_ipv4: Option<IpNet>,
     /// The Services' IPv6 CIDR.
     pub service_ipv6: Option<IpNet>,
-    /// What the cluster's nodes are.
+    /// The cluster's node pools.
     pub pools: Vec<NodePool>,
-    /// What a node has to give.
+    /// The pod counts that a node must exceed to join a pool.
     pub thresholds: Thresholds,
-    /// Of types by the cloud's own word; the catalogue knows the others.
+    /// The limits of instance types as reported by the cloud. Other types are looked up in the
+    /// built-in catalogue.
     pub limits: BTreeMap<InstanceType, InstanceLimits>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedVSwitch {
-    /// Its name or the cloud's id.
+    /// The vSwitch's name or cloud ID.
     pub name: VSwitchName,
-    /// Where it lies; its nodes lie there too.
+    /// The zone of the vSwitch, and of the nodes that use it.
     pub zone: Zone,
-    /// As it was said: host bits and all.
+    /// The IPv4 CIDR exactly as the user gave it, including any host bits.
     pub ipv4: Option<IpNet>,
-    /// As it was said.
+    /// The IPv6 CIDR exactly as the user gave it, including any host bits.
     pub ipv6: Option<IpNet>,
 }
 
-/// Nodes that are alike.
+/// A planned group of nodes with the same settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodePool {
     pub name: NodePoolName,
-    /// How its pods get at ENIs.
+    /// How the pool's pods use ENIs.
     pub mode: NodeMode,
-    /// Whether ENIs are kept for eRDMA.
+    /// Whether some ENIs are reserved for eRDMA.
     pub rdma: bool,
-    /// Whether DataPath V2, or IPVLAN with eBPF, is on.
+    /// Whether an accelerated data path (DataPath V2, or IPVLAN with eBPF) is turned on.
     pub acceleration: bool,
-    /// Which types its nodes may have.
+    /// The instance types that the pool's nodes may have.
     pub instance_types: Vec<InstanceType>,
 }
 
 // === impl Plan ===
 
 impl Plan {
-    /// Everything that does not go together; empty = nothing was found. The plan can be used if no finding is refused.
+    /// Returns all problems in the plan. The plan is usable if none of them has the severity
+    /// `Refused`.
     pub fn findings(&self) -> Vec<Finding> {
         let rules = [
             addresses::host_bits,
@@ -84,7 +88,7 @@ impl Plan {
         rules.iter().flat_map(|rule| rule(self)).collect()
     }
 
-    /// All vSwitches, the nodes' first.
+    /// Iterates over all vSwitches of the plan, starting with those for nodes.
     fn vswitches(&self) -> impl Iterator<Item = (Side, &PlannedVSwitch)> {
         let nodes = self.node_vswitches.iter().map(|one| (Side::Node, one));
         nodes.chain(self.pod_vswitches.iter().map(|one| (Side::Pod, one)))
@@ -94,7 +98,7 @@ impl Plan {
 // === impl PlannedVSwitch ===
 
 impl PlannedVSwitch {
-    /// Its CIDRs, IPv4 first.
+    /// Returns the vSwitch's CIDRs, IPv4 first.
     fn cidrs(&self) -> impl Iterator<Item = IpNet> {
         self.ipv4.into_iter().chain(self.ipv6)
     }

@@ -1,50 +1,56 @@
-//! Deliberate defects of the ledger, to prove that the simulation finds such ones. Without the feature `planted` there are
-//! none, and nothing here costs anything; a shipped program never has it.
+//! Bugs that tests can inject into the ledger, to prove that the simulation detects them. They need
+//! the Cargo feature `planted`, which shipped programs never have. Without it, this module costs
+//! nothing.
 
-/// One known way to build the ledger wrong.
+/// A bug that a test can inject into the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// A DEL ends whichever sandbox of the pod there is, by the name in front of the container's id.
+    /// A DEL releases any sandbox of the same pod, matched by the name at the start of the
+    /// container ID.
     DeleteByName,
-    /// A release with another generation than the one that is bound goes through, however late it comes.
+    /// A release succeeds even if its generation does not match the current allocation.
     GenerationIgnored,
-    /// What is given back is free at once.
+    /// A released address can be reused at once, without the cooling period.
     CoolingIgnored,
-    /// A snapshot leaves the requests' answers out.
+    /// Snapshots omit the stored results of requests.
     SnapshotWithoutRequests,
-    /// Whether a claim had a holder is inferred from its times, which an agent's DEL leaves equal.
+    /// Whether a pod has used a claim is inferred from its timestamps, which fails after a DEL from
+    /// an agent.
     HolderInferred,
-    /// A DEL is not remembered: an ADD that comes after it binds.
+    /// Recorded DELs are ignored, so a delayed ADD still gets an address.
     TombstonesIgnored,
-    /// A static address is given back with its sandbox, whatever its policy.
+    /// A claim is deleted together with its sandbox, regardless of its release policy.
     StaticReleasedOnDelete,
-    /// After a recovery addresses are given out before the nodes have said what lives there.
+    /// After a recovery, addresses are assigned before the nodes have reported their pods.
     GrantsAfterRestore,
-    /// What is due expires in an order that each replica has of its own.
+    /// Expired rows are processed in a different order on each replica.
     ExpiryUnordered,
-    /// An address on a new ENI is given out when the cloud has taken the attach, not when it is attached.
+    /// A new ENI's addresses are used as soon as the cloud accepts the attach call, before the ENI
+    /// is attached.
     GrantedBeforeAttached,
-    /// What is lent to a node's agent is taken back, and bound, without its word.
+    /// Addresses that are lent to an agent are taken back and assigned without its consent.
     LendingIgnored,
-    /// Of a pod's two families one is enough.
+    /// A dual-stack pod can get an address of only one IP family.
     HalfPair,
-    /// The end of a migration's source takes the addresses from its target too.
+    /// When a live migration's source pod ends, its target pod loses the addresses too.
     SourceEndsTarget,
-    /// A claim gets its next holder while the second sandbox of a migration still lives.
+    /// A claim goes to another pod while the second sandbox of a live migration still runs.
     StandbyIgnored,
-    /// A pod that did not fit the ledger when its node reported is never adopted or routed.
+    /// A reported pod that did not fit the restored ledger is never adopted or routed.
     StraysForgotten,
-    /// An ENI that is newer than the backup is never adopted.
+    /// An ENI that was created after the backup is never adopted.
     EnisDisowned,
-    /// A vSwitch ends or shrinks although an ENI refers to it.
+    /// A vSwitch can be deleted or shrunk although an ENI refers to it.
     ReferencesIgnored,
-    /// After a restore, a node's removal begins cloud jobs from the backup's rows.
+    /// After a restore, removing a node starts cloud jobs based on the backup's outdated rows.
     OldRowsTrusted,
-    /// The copy of the claims and settings does not say from which cluster it descends.
+    /// The copy of the claims and settings does not record which cluster it descends from.
     LineageForgotten,
-    /// A revoked block of ports goes to another node before its holder has confirmed.
+    /// A revoked block of egress ports goes to another node before the old node has confirmed its
+    /// release.
     RevokedBlockFree,
-    /// No defect: the program of a later release, which applies one cluster version more, to rehearse an upgrade.
+    /// Not a bug: makes the program support one more cluster version, like a future release, to
+    /// rehearse an upgrade.
     NextVersion,
 }
 
@@ -58,19 +64,21 @@ mod set {
         static SET: Cell<Option<Planted>> = const { Cell::new(None) };
     }
 
-    /// From now on this thread's ledgers have this defect, or none.
+    /// Injects this bug into all ledgers on the current thread, or removes the injected bug if
+    /// `planted` is `None`.
     pub fn plant(planted: Option<Planted>) {
         SET.set(planted);
     }
 
     static EVERYWHERE: OnceLock<Planted> = OnceLock::new();
 
-    /// All ledgers of this process have this defect, for good. The first call holds.
+    /// Injects this bug into all ledgers of the process, permanently. Only the first call has an
+    /// effect.
     pub fn plant_everywhere(planted: Planted) {
         EVERYWHERE.get_or_init(|| planted);
     }
 
-    /// Whether the ledgers of this thread, or of this process, have this defect.
+    /// Returns true if this bug was injected for the current thread or the whole process.
     pub fn has(planted: Planted) -> bool {
         SET.get() == Some(planted) || EVERYWHERE.get() == Some(&planted)
     }
@@ -82,7 +90,7 @@ pub use set::has;
 pub use set::{plant, plant_everywhere};
 
 #[cfg(not(feature = "planted"))]
-/// Whether the ledgers of this thread, or of this process, have this defect.
+/// Always returns false, because bugs can be injected only with the feature `planted`.
 pub const fn has(_: Planted) -> bool {
     false
 }

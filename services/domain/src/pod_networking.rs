@@ -1,7 +1,7 @@
-//! Which PodNetworking applies to a pod, and why the others do not.
+//! Determines which PodNetworking rule applies to a pod, and why the others do not.
 //!
-//! A function of the rules and of what Kubernetes says of the pod. The same rules and labels give the same answer, whatever the order
-//! in which the rules were made.
+//! The result depends only on the rules and on the pod's labels, namespace and owner. The order in
+//! which the rules were created does not matter.
 
 mod selector;
 #[cfg(test)]
@@ -13,45 +13,50 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Of a Kubernetes object.
+/// The labels of a Kubernetes object.
 pub type Labels = BTreeMap<String, String>;
 
-/// The label that Kubernetes gives every namespace: its name (since 1.21).
+/// The label that holds a namespace's own name. Kubernetes has set it on every namespace since
+/// version 1.21.
 pub const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
-/// The owner whose pods come back under their names; a pod without an owner does too.
+/// The kind of owner whose pods keep their names when they are re-created. Pods without an owner
+/// are treated the same way.
 const KEEPS_NAMES: &str = "StatefulSet";
 
-/// What a rule looks at.
+/// The properties of a pod that PodNetworking rules are matched against.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
-    /// The pod's.
+    /// The pod's own labels.
     pub labels: &'a Labels,
     pub namespace: &'a Labels,
-    /// "StatefulSet/web"; empty for a bare pod.
+    /// The pod's owner, such as "StatefulSet/web". It is empty for a pod without an owner.
     pub owner: &'a str,
 }
 
-/// What comes of all rules for one pod.
+/// The result of matching all PodNetworking rules against one pod.
 #[derive(Clone, Debug)]
 pub struct Resolution<'a> {
     pub applies: Option<&'a PodNetworking>,
-    /// Why each other does not, the first in rank first.
+    /// The rules that do not apply, each with the reason, in order of precedence.
     pub others: Vec<(&'a PodNetworking, Mismatch<'a>)>,
 }
 
-/// Why a rule does not apply. `Display` is the rest of a sentence about the rule.
+/// Why a PodNetworking rule does not apply to a pod. The `Display` text is meant to follow the
+/// rule's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mismatch<'a> {
     NoSelector,
     Pod(&'a LabelRequirement, Option<&'a str>),
     Namespace(&'a LabelRequirement, Option<&'a str>),
-    /// It gives fixed addresses, and the owner's pods come back under other names: nobody would ever use them again.
+    /// The rule assigns static addresses, but this owner gives its pods new names, so the claims
+    /// would never be used again.
     NameChanges(&'a str),
-    /// It selects the pod too, but this one, with this priority, comes first.
+    /// The rule matches too, but the rule with this name and priority takes precedence.
     Outranked(&'a PodNetworkingName, i32),
 }
 
-/// Of the rules that select the pod the one with the highest priority applies; of equals the one whose name comes first.
+/// Finds the rule that applies to a pod. Among the matching rules, the highest priority wins, and
+/// then the name that sorts first.
 pub fn resolve<'a>(
     rules: impl IntoIterator<Item = &'a PodNetworking>,
     subject: Subject<'a>,
@@ -68,7 +73,8 @@ pub fn resolve<'a>(
     Resolution { applies, others }
 }
 
-/// The rule that applies to all pods of a namespace, whatever they are; none = that depends on the pod, or no rule does.
+/// Returns the rule that applies to every pod of a namespace with these labels. Returns `None` if
+/// no rule matches, or if the result depends on the pod.
 pub fn of_whole_namespace<'a>(
     rules: impl IntoIterator<Item = &'a PodNetworking>,
     namespace: &Labels,
@@ -86,7 +92,7 @@ pub fn of_whole_namespace<'a>(
     is_of_all.then_some(first)
 }
 
-/// In the order in which they apply: by priority, then by name.
+/// Sorts the rules by precedence: highest priority first, and then by name.
 pub fn ranked<'a>(rules: impl IntoIterator<Item = &'a PodNetworking>) -> Vec<&'a PodNetworking> {
     let mut rules: Vec<&PodNetworking> = rules.into_iter().collect();
     rules.sort_by_key(|rule| (Reverse(rule.spec.priority), &rule.name));
@@ -96,7 +102,8 @@ pub fn ranked<'a>(rules: impl IntoIterator<Item = &'a PodNetworking>) -> Vec<&'a
 // === impl PodNetworking ===
 
 impl PodNetworking {
-    /// Whether it selects a pod, and why not; whether it applies is for [`resolve`] to say.
+    /// Returns why the rule does not match the pod, or `None` if it matches. [`resolve`] chooses
+    /// among the matching rules.
     pub fn mismatch<'a>(&'a self, subject: Subject<'a>) -> Option<Mismatch<'a>> {
         let selector = &self.spec.selector;
         let (pods, namespaces) = (selector.pods.as_ref(), selector.namespaces.as_ref());

@@ -1,6 +1,7 @@
-//! The references between rows, like a database's foreign keys.
+//! The references between rows, which are like a database's foreign keys.
 //!
-//! [`targets`] declares them once. The commands' guard (`apply/integrity.rs`), rule A20, the repairs and the loader all read it.
+//! [`targets`] declares them in one place. The check after each command (`apply/integrity.rs`),
+//! invariant A20, the repairs and the snapshot loader all use it.
 
 use crate::id::*;
 use crate::ledger::Ledger;
@@ -9,11 +10,11 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Something that a row refers to.
+/// Something that a row refers to, and that must therefore exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     VSwitch(VSwitchId),
-    /// An address that this vSwitch contains, and does not exclude.
+    /// An address that this vSwitch must contain and not exclude.
     Address(VSwitchId, IpAddr),
     NodePool(NodePoolId),
     Node(NodeId),
@@ -21,12 +22,14 @@ pub(crate) enum Target {
     Claim(ClaimId),
     Allocation(Arc<AttachmentKey>),
     Eni(EniNumber),
-    /// An ENI without a node. One on a node may be another system's, or await its adoption, and so needs no row.
+    /// A detached ENI. Attached ENIs are not checked this way, because they may belong to another
+    /// system or still await adoption, and so may have no row.
     DetachedEni(EniId),
     Job(JobId),
 }
 
-/// Everything that must exist for as long as this row does. The match has no wildcard, so a new kind of row must be added.
+/// Returns everything that must exist for as long as this row does. The match has no wildcard, so
+/// that each new kind of row must be listed.
 pub(crate) fn targets(row: &Record) -> Vec<Target> {
     let mut all = Vec::new();
     match row {
@@ -98,7 +101,7 @@ fn owner(state: &AddressState) -> Option<Target> {
     })
 }
 
-/// The row's targets that this ledger lacks.
+/// Returns the things that the row refers to but the ledger lacks.
 pub(crate) fn missing<'a>(
     ledger: &'a Ledger,
     row: &Record,
@@ -108,7 +111,8 @@ pub(crate) fn missing<'a>(
         .filter(|target| !target.exists(ledger))
 }
 
-/// The rows with references that are few enough for a command to read: all but allocations and addresses.
+/// Returns the rows with references, except allocations and addresses. These are few enough to scan
+/// within a command.
 pub(crate) fn small_tables(ledger: &Ledger) -> impl Iterator<Item = Record> {
     (ledger.node_pools().cloned().map(Record::NodePool))
         .chain(ledger.pod_networkings().cloned().map(Record::PodNetworking))
@@ -126,7 +130,7 @@ pub(crate) fn small_tables(ledger: &Ledger) -> impl Iterator<Item = Record> {
         .chain(ledger.jobs().cloned().map(Record::Job))
 }
 
-/// All rows with references. The allocations' order differs between replicas.
+/// Returns all rows that have references. The order of the allocations differs between replicas.
 pub(crate) fn all_tables(ledger: &Ledger) -> impl Iterator<Item = Record> {
     let allocations = ledger
         .attachments
@@ -147,7 +151,7 @@ pub(crate) fn all_tables(ledger: &Ledger) -> impl Iterator<Item = Record> {
         .chain(addresses)
 }
 
-/// Names a row for people, and says how they end its references.
+/// Returns a description of the row for users, and advice on how to remove its references.
 pub(crate) fn describe(row: &Record) -> (String, &'static str) {
     const REPAIR: &str = "run `berthctl check --repair`";
     match row {

@@ -1,8 +1,8 @@
-//! What can be mended in a ledger that breaks a rule, or keeps what nobody will ask for again: the plan behind
-//! `berthctl check --repair`.
+//! Finds the inconsistencies and leftovers that `berthctl check --repair` can fix.
 //!
-//! Finds only; each remedy is a command, and the ledger decides again when it comes. Knows nothing of Kubernetes: whether
-//! a pod is gone is asked of whoever calls.
+//! This module changes nothing. Each repair is a command, which the ledger validates again when it
+//! is applied. The module has no access to Kubernetes, so the caller supplies the test for whether
+//! a pod is gone.
 
 mod dangling;
 
@@ -15,24 +15,25 @@ use crate::ledger::Ledger;
 use crate::row::{AddressState, ClaimState, NO_NODE, Policy};
 use std::net::IpAddr;
 
-/// One thing that is wrong, and what would mend it.
+/// One inconsistency in the ledger, with the command that would repair it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// The rule that it breaks: "A13".
+    /// The ID of the violated invariant, such as "A13".
     pub rule: &'static str,
-    /// What is wrong, in one sentence with names.
+    /// A sentence that describes the problem and names the affected objects.
     pub what: String,
-    /// What mending it does, in one sentence.
+    /// A sentence that describes what the repair does.
     pub remedy: &'static str,
     pub command: Command,
 }
 
-/// Housekeeping lets expire what is due within a second or two; what is due for longer was forgotten.
+/// How late an expiry must be to be reported as a problem. The leader normally processes expired
+/// rows within a second or two.
 pub const OVERDUE_MS: u64 = 60_000;
-/// Rows that one remedy lets expire.
+/// The maximum number of expired rows that one repair processes.
 pub const EXPIRE_ROWS: u32 = 512;
 
-/// Everything that can be mended, at most `limit` of it, in the order in which it should be done.
+/// Returns up to `limit` repairable problems, in the order in which they should be repaired.
 pub fn plan(
     ledger: &Ledger,
     pod_is_gone: &dyn Fn(&ClaimName) -> bool,
@@ -120,7 +121,8 @@ fn overdue(ledger: &Ledger) -> Option<Finding> {
     })
 }
 
-/// Why an address that is kept is kept for nobody; none = all is well with it. `lists` finds it among those of a row.
+/// Returns why an address is orphaned, or `None` if the allocation, node or claim that it is
+/// recorded for still has it. `lists` tests whether a row's addresses include it.
 pub(crate) fn for_nobody(
     ledger: &Ledger,
     address: IpAddr,

@@ -1,9 +1,13 @@
-//! What is stored, and what is hashed of it: each type says its fields once, here is what follows from them.
+//! Encodes, decodes and hashes everything that is stored in the log, the history and snapshots.
 //!
-//! [`stored!`] declares a type, each field with its number in the log, the history and snapshots. The bytes are protobuf's: fields in the
-//! order of their numbers, no number 0 and no empty text. What is hashed comes in the order of the declaration (see `event/canonical.rs`).
-//! Numbers are never changed and never used again. A type that is stored in a way of its own implements a trait by hand:
-//! [`Value`] one value, [`Message`] several fields, [`Field`] whatever stands in one place of a declaration.
+//! [`stored!`] declares a type with a number for each field, and derives all three from that. The
+//! encoding is protobuf, with fields in numerical order, and with zeros and empty strings omitted.
+//! Fields are hashed in declaration order (see `event/canonical.rs`). Field numbers must never be
+//! changed or reused.
+//!
+//! A type with a custom encoding implements one of these traits by hand: [`Value`] for a single
+//! value, [`Message`] for a group of fields, or [`Field`] for anything that is declared as one
+//! field.
 
 mod declare;
 mod input;
@@ -19,103 +23,108 @@ use crate::event::Writer;
 use crate::id;
 use crate::version::{ClusterVersion, VersionRange};
 
-/// Bytes that are not what they should be.
+/// An error in decoding stored ledger data.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Not a message at all.
+    /// The bytes are not a valid protobuf message.
     #[error("the stored ledger data is damaged: it is not a valid protobuf message")]
     Message,
-    /// Written at a version of the cluster that this program does not apply.
+    /// The data was written at a cluster version that this release does not support.
     #[error(
         "the data was written at cluster version {found}, but this release supports {applies}; run the same release as the other servers"
     )]
     Version {
-        /// At which it was written.
+        /// The cluster version at which the data was written.
         found: ClusterVersion,
-        /// What this program applies.
+        /// The cluster versions that this release supports.
         applies: VersionRange,
     },
-    /// A command of a later version.
+    /// The data contains a command from a newer release.
     #[error(
         "the data contains a command that this release does not support; run the same release as the other servers"
     )]
     UnknownCommand,
-    /// Something in it was not read. A later version wrote it, and leaving it out would part the replicas.
+    /// The data contains fields from a newer release. Ignoring them would make the replicas
+    /// diverge.
     #[error(
         "{what} has {unread} bytes of fields that this release does not support; run the same release as the other servers"
     )]
     UnknownFields {
         what: &'static str,
-        /// How many bytes.
+        /// The total size of the unknown fields, in bytes.
         unread: usize,
     },
-    /// A part that must be there is not.
+    /// A required field is missing.
     #[error("{0} is missing")]
     Missing(&'static str),
-    /// A number that this version does not know.
+    /// An enum has a variant number that this release does not support.
     #[error("{what} {number} is not supported by this release")]
     Unknown {
-        /// What the number should stand for.
+        /// A description of the enum.
         what: &'static str,
         /// The number that was read.
         number: u64,
     },
-    /// A part with an impossible value.
+    /// A field has an invalid value.
     #[error("{what} is malformed")]
     Malformed {
-        /// The name of that part.
+        /// A description of the field.
         what: &'static str,
     },
-    /// A name beyond its limit.
+    /// A name is too long or contains a forbidden character.
     #[error(transparent)]
     Name(#[from] id::Error),
-    /// A cause that no command has.
+    /// An event has a command name that this release does not support.
     #[error("unknown ledger command {0}")]
     Cause(String),
 }
 
-/// Several fields: what a type that [`stored!`] declares is.
+/// A type that is stored as a group of numbered fields. [`stored!`] implements this trait.
 pub(crate) trait Message: Sized {
-    /// For whoever reads an error.
+    /// The type's name, for error messages.
     const WHAT: &'static str;
     fn write_fields(&self, to: &mut Output);
     fn read_fields(from: &mut Input<'_>) -> Result<Self, Error>;
     fn hash_fields(&self, to: &mut Writer<'_>);
 }
 
-/// One value: a number, a text, bytes, or a message.
+/// A type that is stored as a single value: a number, a string, bytes, or a nested message.
 pub(crate) trait Value: Sized {
-    /// It is a number; else it has a length.
+    /// True if the value is encoded as a varint, and false if it is length-delimited.
     const IS_NUMBER: bool = false;
     fn write_value(&self, to: &mut Output);
     fn read_value(raw: Raw<'_>) -> Result<Self, Error>;
     fn hash_value(&self, to: &mut Writer<'_>);
-    /// A field with it is not written: a number 0, an empty text.
+    /// Returns true if a field with this value is omitted from the encoding, as for 0 or an empty
+    /// string.
     fn is_left_out(&self) -> bool {
         false
     }
-    /// What a field says that is not there.
+    /// Returns the value of an omitted field, or an error if the field is required.
     fn left_out() -> Result<Self, Error>;
 }
 
-/// What stands in one place of a declaration: a value, one that may be absent, or a list.
+/// A type that can be a field of a stored message: a value, an optional value, or a list.
 pub(crate) trait Field: Sized {
     fn write(&self, number: u32, to: &mut Output);
     fn read(number: u32, from: &mut Input<'_>) -> Result<Self, Error>;
     fn hash(&self, to: &mut Writer<'_>);
-    /// Whether it says something; see [`Writer::late`].
+    /// Returns true if the field has a non-default value. [`Writer::late`] hashes a field only in
+    /// that case.
     fn is_set(&self) -> bool;
 }
 
-/// A whole message.
+/// Encodes a message.
 pub(crate) fn to_bytes(message: &impl Message) -> Vec<u8> {
-    // Room for the event of a bind, so that the most frequent messages never grow.
+    // Reserve enough space for the event of an ADD, so that the most frequent messages need no
+    // reallocation.
     let mut to = Output::after(Vec::with_capacity(768));
     message.write_fields(&mut to);
     to.into_bytes()
 }
 
-/// What [`to_bytes`] wrote, in this version or an earlier one.
+/// Decodes a message that [`to_bytes`] wrote in this or an earlier release. `what` names it in
+/// errors.
 pub(crate) fn from_bytes<M: Message>(bytes: &[u8], what: &'static str) -> Result<M, Error> {
     Input::whole(bytes, what, M::read_fields)
 }
@@ -184,7 +193,7 @@ impl<T: Value> Field for Option<T> {
 impl<T: Value> Field for Vec<T> {
     fn write(&self, number: u32, to: &mut Output) {
         match T::IS_NUMBER {
-            // All in one field.
+            // Pack a list of numbers into one field.
             true if !self.is_empty() => to.message(number, |to| {
                 self.iter().for_each(|value| value.write_value(to));
             }),
@@ -196,7 +205,8 @@ impl<T: Value> Field for Vec<T> {
     fn read(number: u32, from: &mut Input<'_>) -> Result<Self, Error> {
         let mut values = Self::new();
         while let Some(raw) = from.take(number)? {
-            // Most lists have one item, and a million rows keep theirs.
+            // Reserve room for exactly one item. Most lists have only one, and spare capacity would
+            // waste memory in a million rows.
             if values.is_empty() {
                 values.reserve_exact(1);
             }

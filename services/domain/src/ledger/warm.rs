@@ -1,8 +1,8 @@
-//! Reads what an entry's commands will need before they are decided, stage by stage over all of them.
+//! Prefetches the rows that a log entry's commands will need into the CPU cache.
 //!
-//! Deciding walks from a hash to a bucket, a row, its key and its neighbours, and with a million rows each step waits
-//! for the memory. Within a stage the reads of different commands do not depend on each other, so the processor waits
-//! for many of them at once. It changes nothing, and what it finds is not used: leaving it out is only slower.
+//! A lookup goes from a hash to a bucket, a row and its key, and with a million rows each step is a
+//! cache miss. This module does each step for a whole batch of commands, so that the CPU can wait
+//! for many independent reads at once. It affects only speed, and never results.
 
 use super::attachments::{Attachment, key_hash, pod_hash, uid_hash};
 use super::index::Index;
@@ -15,25 +15,27 @@ use std::hint::black_box;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// More of them at once would push out of the processor's address cache what was just read for the first.
+/// The number of commands or rows that are prefetched in one batch. A larger batch would evict its
+/// first rows from the CPU's TLB before they are used.
 pub(super) const TOGETHER: usize = 64;
-/// Fewer are not worth the trouble.
+/// The smallest batch for which prefetching pays off.
 const MIN: usize = 8;
 
-/// Where an allocation is, or will be, found.
+/// The keys under which an existing or future allocation is indexed.
 struct Place<'a> {
     key: &'a AttachmentKey,
     pod: &'a PodIdentity,
     node: NodeId,
     address: Option<&'a IpAddr>,
-    /// None = it will be the node's last.
+    /// The allocation's generation, or `None` for a new allocation, which will be its node's
+    /// newest.
     generation: Option<Generation>,
 }
 
 // === impl Ledger ===
 
 impl Ledger {
-    /// What ADDs and DELs need.
+    /// Prefetches the rows that the ADDs and DELs among these proposals will read.
     pub(super) fn warm(&self, proposals: &[Proposal]) {
         if proposals.len() < MIN {
             return;
@@ -52,7 +54,7 @@ impl Ledger {
         self.warm_places(bound.chain(live.iter().map(|row| Place::of(row))).collect());
     }
 
-    /// What rows of a snapshot need.
+    /// Prefetches the index entries that loading these snapshot records will touch.
     pub(super) fn warm_records(&self, records: &[Record]) {
         if records.len() < MIN {
             return;
@@ -77,7 +79,8 @@ impl Ledger {
         self.warm_nodes(&places);
     }
 
-    /// From keys to the allocations that are bound under them, with everything that is compared or written down.
+    /// Looks up the allocations for these keys, and prefetches the fields that a command will
+    /// compare or record.
     fn warm_keys<'a>(
         &self,
         keys: impl Iterator<Item = &'a AttachmentKey>,
@@ -148,7 +151,8 @@ fn touch_index(index: &Index, hashes: &[u64]) {
     touch(hashes, |hash| index.touch_entries(*hash));
 }
 
-/// One stage: reads that do not depend on each other.
+/// Calls `read` for every item, to load its memory. The reads are independent, so the CPU can
+/// overlap them.
 fn touch<T>(items: &[T], read: impl Fn(&T) -> u64) {
     black_box(items.iter().fold(0, |sum: u64, item| sum ^ read(item)));
 }

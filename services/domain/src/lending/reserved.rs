@@ -1,4 +1,5 @@
-//! Pods that only a leader can serve: they have a static address, or may get one, or a rule may want them elsewhere.
+//! Determines which pods an agent must not serve without a leader. They have or may get a static
+//! address, or a PodNetworking rule or another setting may restrict their addresses.
 
 use crate::id::{ClusterName, Namespace, PodName, VSwitchId, WorkloadName};
 use crate::ledger::Ledger;
@@ -7,35 +8,41 @@ use crate::row::{AllocationType, EniType, LabelOperator, PodNetworking, PodSelec
 use crate::workload::pod_prefix;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// More are not named one by one: the list goes to every node, again and again.
+/// The maximum number of namespaces in the list of pods that need a leader. Beyond that, all pods
+/// need one. The list must stay small, because it is sent to every node repeatedly.
 const NAMESPACES_MAX: usize = 256;
-/// The same for the pods of all namespaces together. Of a namespace that has more than are left, all are meant.
+/// The maximum number of claims whose pods are listed by name. If a namespace would exceed the
+/// limit, all its pods need a leader.
 const PODS_MAX: usize = 1_024;
-/// KubeVirt's pods are named with this, their virtual machine, and a random end. It proves nothing.
+/// The prefix of the names of KubeVirt's pods. The virtual machine's name and a random suffix
+/// follow. Any pod can have such a name, so it is only a hint.
 pub const VM_POD_PREFIX: &str = "virt-launcher-";
 
-/// Whose pods wait for a leader.
+/// The pods that an agent must not serve while no leader is reachable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reserved {
-    /// By namespace, each of one Kubernetes cluster; none = of every one.
+    /// The affected pods, by Kubernetes cluster and namespace. A cluster of `None` matches every
+    /// cluster.
     pub namespaces: BTreeMap<(Option<ClusterName>, String), Pods>,
-    /// Any pod may be meant.
+    /// True if all pods in all namespaces must wait for a leader.
     pub everywhere: bool,
 }
 
-/// Which pods of a namespace.
+/// A set of pods within one namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pods {
-    /// Every one.
+    /// All pods of the namespace.
     All,
-    /// Those with these names; "web-*" are all that begin with "web-".
+    /// The pods with these names. A trailing `*` matches any suffix, as in "web-*".
     Named(BTreeSet<String>),
 }
 
-/// By what the ledger has now. `lent`: the vSwitches of what the agent would give them.
+/// Computes which pods must wait for a leader. `lent` has the vSwitches of the addresses that the
+/// agent could give them.
 ///
-/// Labels are not known on a node, so a rule counts for all pods of the namespaces that it names by their own name, and else for all. A claim with a
-/// key reserves nothing: its pods have an annotation, which a node knows or has to know.
+/// A node does not have the labels of pods or namespaces. So a PodNetworking rule counts for all
+/// pods of the namespaces that it selects by name, or otherwise for all pods. Claims with a key are
+/// not listed, because the node recognizes their pods by an annotation.
 pub fn reserved(ledger: &Ledger, lent: &BTreeSet<VSwitchId>) -> Reserved {
     let mut reserved = Reserved::default();
     let mut left = PODS_MAX;
@@ -53,13 +60,15 @@ pub fn reserved(ledger: &Ledger, lent: &BTreeSet<VSwitchId>) -> Reserved {
         };
         reserved.add((Some(cluster.clone()), namespace.to_string()), pods);
     }
-    // A selected pod must not start before its node translates it.
+    // Pods in a namespace with an egress claim need a leader, because a selected pod must not start
+    // before its node has set up source NAT for it.
     for (claim, _) in ledger.egress_claims() {
         let name = &claim.name;
         let place = (Some(name.cluster.clone()), name.namespace.to_string());
         reserved.add(place, Pods::All);
     }
-    // A slot's claim may have ended; the next pod makes it again.
+    // Include the pods of all claim templates, because the next pod re-creates a slot whose claim
+    // has been deleted.
     for row in ledger.claim_templates() {
         let place = (
             Some(row.name.cluster.clone()),
@@ -76,14 +85,16 @@ pub fn reserved(ledger: &Ledger, lent: &BTreeSet<VSwitchId>) -> Reserved {
             None => reserved.everywhere = true,
         }
     }
-    // Only the leader can count a namespace's addresses.
+    // Namespaces with an address quota need a leader, because only the leader can count their
+    // addresses.
     for quota in ledger.quotas().filter(|row| row.addresses.is_some()) {
         reserved.add(
             (Some(quota.cluster.clone()), quota.namespace.to_string()),
             Pods::All,
         );
     }
-    // Until the agent has returned them.
+    // If a lent address is from a vSwitch that is restricted to some namespaces, all pods must wait
+    // until the agent has returned it.
     let mut vswitches = lent.iter().filter_map(|id| ledger.vswitch(*id));
     reserved.everywhere |= vswitches.any(|row| !row.namespaces().is_empty());
     if reserved.everywhere || reserved.namespaces.len() > NAMESPACES_MAX {
@@ -93,7 +104,8 @@ pub fn reserved(ledger: &Ledger, lent: &BTreeSet<VSwitchId>) -> Reserved {
     reserved
 }
 
-/// Those that have a claim of their own, or may be of a virtual machine that has one.
+/// Returns the names of the namespace's pods that have their own claim. If a virtual machine or an
+/// IPAMClaim has a claim, the result includes a pattern for all KubeVirt pods.
 fn named_pods(ledger: &Ledger, cluster: &ClusterName, namespace: &Namespace) -> BTreeSet<String> {
     let claims = ledger.claims_of(cluster, namespace);
     let pods = claims.filter_map(|claim| match claim.name.has_owner() {
@@ -103,35 +115,40 @@ fn named_pods(ledger: &Ledger, cluster: &ClusterName, namespace: &Namespace) -> 
     pods.collect()
 }
 
-/// By the names that they get.
+/// Returns a name pattern that matches the workload's pods, or all pods if their names are
+/// unpredictable.
 fn pods_of(workload: &WorkloadName) -> Pods {
     pod_prefix(workload.as_str()).map_or(Pods::All, |prefix| {
         Pods::Named(BTreeSet::from([prefix + "*"]))
     })
 }
 
-/// Whether a workload may have made a pod, as far as its name says.
+/// Returns true if the pod could belong to the workload, judging only by its name.
 pub fn may_be_of(workload: &WorkloadName, pod: &PodName) -> bool {
     pod_prefix(workload.as_str()).is_none_or(|prefix| pod.as_str().starts_with(&prefix))
 }
 
-/// Whether a rule may keep a pod of this namespace from having a static address.
+/// Returns true if the PodNetworking rule could forbid static addresses for a pod in this
+/// namespace.
 pub fn may_forbid(rule: &PodNetworking, namespace: &str) -> bool {
     rule.spec.allocation == AllocationType::ElasticOnly && may_select(rule, namespace)
 }
 
-/// Whether a rule may have something else for a pod of this namespace than an address of these vSwitches; of its labels nothing is known.
+/// Returns true if the PodNetworking rule could require something other than a plain address from
+/// `vswitches` for a pod in this namespace. The pod's labels are not considered.
 pub fn may_rule(rule: &PodNetworking, vswitches: &BTreeSet<VSwitchId>, namespace: &str) -> bool {
     may_select(rule, namespace) && matters(rule, vswitches)
 }
 
-/// Whether a rule may select a pod of this namespace, whose labels are not known.
+/// Returns true if the PodNetworking rule could select a pod in this namespace, whatever its labels
+/// are.
 pub fn may_select(rule: &PodNetworking, namespace: &str) -> bool {
     let names = named(&rule.spec.selector);
     names.is_none_or(|names| names.iter().any(|name| name.as_str() == namespace))
 }
 
-/// Whether a pod that the rule is for could not have what is lent.
+/// Returns true if the addresses lent from these vSwitches might not satisfy the rule, because it
+/// requires static addresses, other vSwitches or a special ENI.
 fn matters(rule: &PodNetworking, lent: &BTreeSet<VSwitchId>) -> bool {
     let spec = &rule.spec;
     let is_elsewhere =
@@ -142,7 +159,8 @@ fn matters(rule: &PodNetworking, lent: &BTreeSet<VSwitchId>) -> bool {
         || spec.eni_type != EniType::Default
 }
 
-/// The only namespaces of which a selector can select pods; none = of any.
+/// Returns the only namespaces in which the selector can match pods, or `None` if it could match in
+/// any namespace.
 fn named(selector: &PodSelector) -> Option<Vec<String>> {
     if selector.match_all {
         return None;
@@ -160,7 +178,7 @@ fn named(selector: &PodSelector) -> Option<Vec<String>> {
 // === impl Reserved ===
 
 impl Reserved {
-    /// These too.
+    /// Adds these pods to those that are already listed for the namespace.
     fn add(&mut self, place: (Option<ClusterName>, String), pods: Pods) {
         let known = self.namespaces.entry(place);
         let known = known.or_insert_with(|| Pods::Named(BTreeSet::new()));

@@ -1,4 +1,5 @@
-//! CIDRs: of the right family, without host bits, and no Service's address a node's or a pod's.
+//! Checks a plan's CIDRs. They must have the right IP family and no host bits, and Service CIDRs
+//! must not overlap those of nodes or pods.
 
 use super::{Finding, Plan, PlannedVSwitch, Side};
 use crate::address::Family;
@@ -21,7 +22,8 @@ pub(super) fn families(plan: &Plan) -> Vec<Finding> {
         .collect()
 }
 
-/// Every CIDR, what family its field is for, and whose it is.
+/// Returns every CIDR in the plan, with the IP family that its field expects and a description of
+/// its owner.
 fn said(plan: &Plan) -> Vec<(IpNet, Family, String)> {
     let mut said = Vec::new();
     for (side, vswitch) in plan.vswitches() {
@@ -35,7 +37,7 @@ fn said(plan: &Plan) -> Vec<(IpNet, Family, String)> {
     said
 }
 
-/// What has to be there and is not.
+/// Reports the vSwitches and CIDRs that the plan needs but lacks.
 pub(super) fn missing(plan: &Plan) -> Vec<Finding> {
     let mut findings = Vec::new();
     let sides = [
@@ -57,7 +59,8 @@ pub(super) fn missing(plan: &Plan) -> Vec<Finding> {
     findings
 }
 
-/// A Service's CIDR overlaps nobody's; two pod vSwitches do not overlap. A pod vSwitch may overlap a node's, or be it.
+/// Reports Service CIDRs that overlap a vSwitch, and pod vSwitches that overlap each other. A pod
+/// vSwitch may overlap or equal a node vSwitch.
 pub(super) fn overlaps(plan: &Plan) -> Vec<Finding> {
     let mut findings = Vec::new();
     for service in plan.service_ipv4.into_iter().chain(plan.service_ipv6) {
@@ -94,7 +97,8 @@ fn between<'a>(
     })
 }
 
-/// Two CIDRs overlap if one has the other's first address; host bits do not count, and families never overlap.
+/// Returns true if either CIDR contains the other's network address. Host bits are ignored, and
+/// different IP families never overlap.
 fn overlap(one: &IpNet, other: &IpNet) -> bool {
     one.contains(&other.network()) || other.contains(&one.network())
 }

@@ -1,4 +1,5 @@
-//! What was found in a plan: a closed set, each with a code for programs and words with both sides of the matter.
+//! The problems that checking a network plan can find. Each has a machine-readable code and a
+//! message for users.
 
 use super::KubernetesVersion;
 use super::stack::DUAL_STACK_SINCE;
@@ -9,144 +10,147 @@ use crate::id::{InstanceType, NodePoolName, VSwitchName, Zone};
 use ipnet::IpNet;
 use std::fmt;
 
-/// How bad it is.
+/// How serious a problem in a network plan is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// The cluster would not work: the plan has to be changed.
+    /// The cluster would not work, so the plan must be changed.
     Refused,
-    /// It would work, and perhaps not as it was meant.
+    /// The cluster would work, but perhaps not as intended.
     Warning,
 }
 
-/// Whose vSwitch.
+/// Whether a vSwitch is for nodes or for pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Side {
     Node,
     Pod,
 }
 
-/// One finding. Shown, it is a sentence without its full stop.
+/// A problem in a network plan. Its `Display` text is a sentence without a full stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Finding {
-    /// A CIDR that is not the first address of its subnet.
+    /// A CIDR's address is not the first address of its subnet.
     #[error("{cidr} of {of} has host bits set; did you mean {}?", cidr.trunc())]
     HostBits {
-        /// As it was said.
+        /// The CIDR as the user gave it.
         cidr: IpNet,
-        /// Whose, in words.
+        /// A description of what the CIDR belongs to.
         of: String,
     },
-    /// An IPv4 CIDR in an IPv6 field, or the other way round.
+    /// An IPv4 CIDR is in an IPv6 field, or the other way round.
     #[error(
         "{cidr} of {of} is {}, but the field needs an {expected} CIDR",
         family(cidr)
     )]
     WrongFamily {
-        /// As it was said.
+        /// The CIDR as the user gave it.
         cidr: IpNet,
-        /// Whose, in words.
+        /// A description of what the CIDR belongs to.
         of: String,
-        /// What the field is for.
+        /// The IP family that the field expects.
         expected: Family,
     },
-    /// Nodes or pods have no address at all.
+    /// The plan has no vSwitch for nodes, or none for pods.
     #[error("the plan has no {side} vSwitch; add at least one")]
     VSwitchMissing {
-        /// Whether the nodes or the pods lack one.
+        /// Whether the vSwitch for nodes or for pods is missing.
         side: Side,
     },
-    /// Nodes and servers speak IPv4, and each pod has an IPv4 address.
+    /// A vSwitch has no IPv4 CIDR, although every node and pod needs an IPv4 address.
     #[error("{side} vSwitch {vswitch} has no IPv4 CIDR, but every {side} needs an IPv4 address")]
     Ipv4Missing {
-        /// Whether it is a vSwitch of the nodes or of the pods.
+        /// Whether the vSwitch is for nodes or for pods.
         side: Side,
         vswitch: VSwitchName,
     },
-    /// Pods of a dual-stack cluster have both addresses or none.
+    /// A pod vSwitch has no IPv6 CIDR, although the cluster is dual stack.
     #[error(
         "pod vSwitch {vswitch} has no IPv6 CIDR, but with dual stack every pod needs an IPv6 address"
     )]
     Ipv6Missing { vswitch: VSwitchName },
-    /// A Service's address would be a node's or a pod's.
+    /// A Service CIDR overlaps a vSwitch, so a Service could get the address of a node or pod.
     #[error("Service CIDR {service} overlaps {cidr} of {side} vSwitch {vswitch}")]
     ServiceOverlap {
         service: IpNet,
-        /// What it overlaps.
+        /// The vSwitch's CIDR that it overlaps.
         cidr: IpNet,
         side: Side,
         vswitch: VSwitchName,
     },
-    /// One address in two vSwitches that pods get addresses from.
+    /// Two pod vSwitches overlap.
     #[error("{cidr} of pod vSwitch {vswitch} overlaps {other_cidr} of pod vSwitch {other}")]
     PodOverlap {
-        /// Of the first.
+        /// The CIDR of the first vSwitch.
         cidr: IpNet,
-        /// The first.
+        /// The name of the first vSwitch.
         vswitch: VSwitchName,
-        /// Of the second.
+        /// The CIDR of the second vSwitch.
         other_cidr: IpNet,
-        /// The second.
+        /// The name of the second vSwitch.
         other: VSwitchName,
     },
-    /// Nothing can be compared with the Services' addresses.
+    /// The plan has no Service IPv4 CIDR, so overlaps with it cannot be checked.
     #[error(
         "the plan has no Service IPv4 CIDR, so overlaps with node and pod CIDRs were not checked"
     )]
     ServiceIpv4Missing,
-    /// Services would be IPv4 alone.
+    /// A dual-stack plan has no Service IPv6 CIDR, so Services would have only IPv4 addresses.
     #[error(
         "the plan is dual stack but has no Service IPv6 CIDR, so Services will only have IPv4 addresses"
     )]
     ServiceIpv6Missing,
-    /// Only dual stack has a use for it.
+    /// The plan has a Service IPv6 CIDR, but is not dual stack.
     #[error("Service IPv6 CIDR {service} needs dual stack, but the plan is IPv4 only")]
     ServiceIpv6WithoutDualStack { service: IpNet },
-    /// Too old for dual stack.
+    /// The Kubernetes version is too old for dual stack.
     #[error("the plan has Kubernetes {version}, but dual stack needs {DUAL_STACK_SINCE} or later")]
     KubernetesTooOld {
-        /// What the plan says.
+        /// The Kubernetes version in the plan.
         version: KubernetesVersion,
     },
-    /// Perhaps too old for dual stack.
+    /// A dual-stack plan has no Kubernetes version, so it may be too old.
     #[error("the plan has no Kubernetes version; dual stack needs {DUAL_STACK_SINCE} or later")]
     KubernetesUnknown,
-    /// One zone's end would be the cluster's.
+    /// The nodes are in too few zones, so one zone's outage would affect much of the cluster.
     #[error("the node vSwitches cover {zones} {}; at least {ZONES_MIN} are recommended", if *zones == 1 { "zone" } else { "zones" })]
     FewZones {
-        /// How many different ones.
+        /// The number of distinct zones.
         zones: usize,
     },
-    /// An ENI is in the zone of its node, and so is its vSwitch.
+    /// A zone has nodes but no pod vSwitch. Pods there cannot get an address, because an ENI's
+    /// vSwitch must be in its node's zone.
     #[error(
         "zone {zone} has node vSwitch {vswitch} but no pod vSwitch, so pods there cannot get an address"
     )]
     ZoneWithoutPods {
         zone: Zone,
-        /// Of the nodes there.
+        /// The first node vSwitch in that zone.
         vswitch: VSwitchName,
     },
-    /// The cloud has one or the other.
+    /// The cloud does not support eRDMA and dual stack together.
     #[error("node pool {pool} has eRDMA on and the plan has dual stack: switch one of them off")]
     RdmaWithDualStack { pool: NodePoolName },
-    /// A pod that has the ENI itself goes past what accelerates.
+    /// A pool has both exclusive ENIs and acceleration. Traffic on a pod's own ENI bypasses the
+    /// accelerated data path.
     #[error(
         "node pool {pool} uses exclusive ENIs, but acceleration (DataPath V2, IPVLAN) needs shared ones; turn it off, or use another mode"
     )]
     ExclusiveAcceleration { pool: NodePoolName },
-    /// A name that is in no catalogue.
+    /// The instance type is neither in the plan's limits nor in the built-in catalogue.
     #[error("node pool {pool}: {}", catalogue::unknown(instance_type.as_str()))]
     TypeUnknown {
         pool: NodePoolName,
         instance_type: InstanceType,
     },
-    /// Nodes of this type may not join.
+    /// Nodes of this instance type may not join the pool.
     #[error("node pool {pool}: {instance_type} {obstacle}")]
     Type {
         pool: NodePoolName,
         instance_type: InstanceType,
         obstacle: Obstacle,
     },
-    /// The pool would be a shared one.
+    /// The pool uses trunks, but the instance type has no trunk members, so it would behave like a
+    /// plain shared pool.
     #[error(
         "node pool {pool}: {instance_type} does not support trunk member ENIs, but the pool's mode is shared+trunk"
     )]
@@ -159,7 +163,7 @@ pub enum Finding {
 // === impl Finding ===
 
 impl Finding {
-    /// For programs; stays.
+    /// Returns a stable, machine-readable code for this problem.
     pub fn code(&self) -> &'static str {
         match self {
             Self::HostBits { .. } => "host_bits",
@@ -185,7 +189,7 @@ impl Finding {
         }
     }
 
-    /// Whether the plan has to be changed.
+    /// Returns whether the problem makes the plan unusable, or is only a warning.
     pub fn severity(&self) -> Severity {
         match self {
             Self::ServiceIpv4Missing
@@ -194,7 +198,7 @@ impl Finding {
             | Self::FewZones { .. }
             | Self::ZoneWithoutPods { .. }
             | Self::TrunkMissing { .. } => Severity::Warning,
-            // What nobody knows may be well.
+            // An unknown limit may be sufficient, so it is only a warning.
             Self::Type {
                 obstacle: Obstacle::Ipv6Unknown | Obstacle::RdmaUnknown,
                 ..

@@ -1,18 +1,18 @@
-//! A version of Kubernetes, as far as a plan depends on it.
+//! Parses the major and minor Kubernetes version, which is all that a network plan depends on.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// Major and minor version, in their order.
+/// A Kubernetes version. Versions are ordered by major and then by minor number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KubernetesVersion {
-    /// 1.
+    /// The major version, such as the 1 in 1.31.
     pub major: u32,
-    /// 31 in 1.31.
+    /// The minor version, such as the 31 in 1.31.
     pub minor: u32,
 }
 
-/// A text that is no version.
+/// The error for a string that is not a Kubernetes version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a Kubernetes version such as 1.31")]
 pub struct Error {
@@ -24,7 +24,8 @@ pub struct Error {
 impl FromStr for KubernetesVersion {
     type Err = Error;
 
-    /// "1.31", "v1.31.2", "1.31.2-aliyun.1", "1.31+": what follows the minor version does not matter.
+    /// Parses forms such as "1.31", "v1.31.2", "1.31.2-aliyun.1" and "1.31+". Everything after the
+    /// minor version is ignored.
     fn from_str(text: &str) -> Result<Self, Error> {
         parse(text).ok_or_else(|| Error {
             text: text.to_owned(),

@@ -1,4 +1,5 @@
-//! Node pools: what their mode cannot have, and whether nodes of their types may join.
+//! Checks a plan's node pools: whether their settings are compatible, and whether nodes of their
+//! instance types may join.
 
 use super::{Finding, NodePool, Plan};
 use crate::capacity::{NodeMode, NodeSetup, Obstacle, Stack, catalogue};
@@ -43,7 +44,8 @@ fn one_type(plan: &Plan, pool: &NodePool, instance_type: &InstanceType) -> Vec<F
         max_pods: None,
         thresholds: plan.thresholds,
     });
-    // That eRDMA and dual stack exclude each other is said once, of the pool.
+    // Skip the conflict between eRDMA and dual stack, because it is already reported once for the
+    // pool.
     let obstacles = capacity.obstacles.into_iter();
     let obstacles = obstacles.filter(|obstacle| *obstacle != Obstacle::RdmaWithDualStack);
     let mut findings: Vec<Finding> = obstacles

@@ -1,9 +1,9 @@
-//! Dual stack: what it needs, and what needs it.
+//! Checks that a plan's Service CIDRs and Kubernetes version suit its IP families.
 
 use super::{Finding, KubernetesVersion, Plan};
 use crate::capacity::Stack;
 
-/// The cloud's clusters have dual stack since this version.
+/// The first Kubernetes version for which the cloud's clusters support dual stack.
 pub(super) const DUAL_STACK_SINCE: KubernetesVersion = KubernetesVersion {
     major: 1,
     minor: 22,

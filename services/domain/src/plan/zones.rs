@@ -1,14 +1,15 @@
-//! Zones: enough of them, and in each one that has nodes addresses for their pods.
+//! Checks that a plan has enough zones, and that each zone with nodes has a vSwitch for pods.
 
 use super::{Finding, Plan};
 use crate::id::Zone;
 use std::collections::BTreeSet;
 
-/// The cloud recommends vSwitches in at least so many zones: with two, the end of one takes half of the cluster.
+/// The minimum number of zones that the cloud recommends. With only two, one zone's outage takes
+/// down half of the cluster.
 pub(super) const ZONES_MIN: usize = 3;
 
 pub(super) fn findings(plan: &Plan) -> Vec<Finding> {
-    // Without any vSwitch the plan is refused already, for that.
+    // A plan without node vSwitches is already refused by another check.
     if plan.node_vswitches.is_empty() {
         return Vec::new();
     }
@@ -22,7 +23,7 @@ fn without_pods(plan: &Plan) -> Vec<Finding> {
         return Vec::new();
     }
     let mut seen: BTreeSet<&Zone> = plan.pod_vswitches.iter().map(|one| &one.zone).collect();
-    // Each zone is named once, with the first of its node vSwitches.
+    // Report each zone only once, with its first node vSwitch.
     let empty = plan
         .node_vswitches
         .iter()

@@ -1,17 +1,17 @@
-//! Label selectors: what they match, and how people write them (`kubectl --selector`).
+//! Matches, parses and formats label selectors, in the syntax of `kubectl --selector`.
 
 use super::Labels;
 use crate::id::{LabelKey, LabelValue};
 use crate::row::{LabelOperator, LabelRequirement, LabelSelector};
 use std::fmt;
 
-/// What a selector may look like, for whoever wrote another.
+/// An example of the selector syntax, for error messages.
 const FORM: &str = "write it like app=web,tier in (a,b),tier!=c,team,!legacy";
 
 // === impl LabelSelector ===
 
 impl LabelSelector {
-    /// Of these, in order and each once.
+    /// Creates a selector from these requirements, which it sorts and deduplicates.
     pub fn of(mut requirements: Vec<LabelRequirement>) -> Self {
         for one in &mut requirements {
             one.values.sort();
@@ -22,13 +22,15 @@ impl LabelSelector {
         Self { requirements }
     }
 
-    /// The first requirement that these labels do not meet; none = they are selected.
+    /// Returns the first requirement that these labels do not meet, or `None` if the selector
+    /// matches.
     pub fn mismatch(&self, labels: &Labels) -> Option<&LabelRequirement> {
         let mut requirements = self.requirements.iter();
         requirements.find(|one| !one.is_met_by(labels))
     }
 
-    /// Reads what `kubectl` takes; the error says what is wrong and what would do. An empty text selects everything.
+    /// Parses a selector in the syntax of `kubectl`. An empty string matches everything. An error
+    /// explains the problem and shows the valid syntax.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.trim().is_empty() {
             return Ok(Self::default());
@@ -47,7 +49,7 @@ impl LabelSelector {
     }
 }
 
-/// As [`LabelSelector::parse`] reads it.
+/// Formats the selector in the syntax that [`LabelSelector::parse`] reads.
 impl fmt::Display for LabelSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (place, one) in self.requirements.iter().enumerate() {
@@ -95,7 +97,8 @@ fn requirement(text: &str) -> Result<LabelRequirement, String> {
 // === impl LabelRequirement ===
 
 impl LabelRequirement {
-    /// As Kubernetes decides it (apimachinery, `labels.Requirement.Matches`).
+    /// Returns true if the labels meet the requirement. This follows `labels.Requirement.Matches`
+    /// in Kubernetes' apimachinery.
     pub fn is_met_by(&self, labels: &Labels) -> bool {
         let value = labels.get(self.key.as_str());
         let is_listed = value.is_some_and(|value| {

@@ -1,4 +1,4 @@
-//! Finds the ENIs, jobs and addresses that contradict other rows.
+//! Finds the ENIs, cloud jobs and addresses that contradict other rows.
 
 use super::{Finding, for_nobody};
 use crate::address::lists;
@@ -41,7 +41,8 @@ pub(super) fn findings(ledger: &Ledger) -> impl Iterator<Item = Finding> {
     jobs.chain(enis).chain(addresses)
 }
 
-/// Whether the job's ENI is missing or elsewhere, or something else has one of its addresses.
+/// Returns true if the job's ENI is missing or on another node, or if one of the job's addresses is
+/// used by something else.
 pub(crate) fn is_broken_job(ledger: &Ledger, job: &Job) -> bool {
     let is_others = |at: &IpAddr| {
         !matches!(ledger.phase(*at), Phase::Reserved | Phase::Releasing) || ledger.is_contested(*at)
@@ -50,7 +51,7 @@ pub(crate) fn is_broken_job(ledger: &Ledger, job: &Job) -> bool {
         || job.addresses.iter().any(is_others)
 }
 
-/// Says why an ENI has to go; none = its row is sound.
+/// Returns why the ENI must be deleted, or `None` if its row is consistent.
 pub(crate) fn broken_eni(ledger: &Ledger, number: EniNumber) -> Option<String> {
     let eni = ledger.eni(number)?;
     let row = Record::Eni(eni.clone());
@@ -70,7 +71,8 @@ pub(crate) fn broken_eni(ledger: &Ledger, number: EniNumber) -> Option<String> {
     ))
 }
 
-/// The addresses that [`Repair::RebuildAddress`] mends.
+/// Returns the addresses whose state contradicts other rows, and that [`Repair::RebuildAddress`]
+/// can repair.
 pub(crate) fn broken_addresses(ledger: &Ledger) -> BTreeSet<IpAddr> {
     let dangling = reference::all_tables(ledger).filter_map(|row| {
         let Record::Address { address, state, .. } = &row else {
@@ -87,7 +89,8 @@ pub(crate) fn broken_addresses(ledger: &Ledger) -> BTreeSet<IpAddr> {
         .collect()
 }
 
-/// The addresses that these rows list, but that a new pod could get. A sound ledger has none.
+/// Returns the addresses that these rows use, but that could still be assigned to a new pod. A
+/// consistent ledger has none.
 pub(crate) fn unprotected(
     ledger: &Ledger,
     rows: impl Iterator<Item = Record>,
