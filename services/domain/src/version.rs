@@ -1,60 +1,111 @@
-//! The cluster version: what every member of the cluster can apply, and so what the log may hold.
+//! Cluster versions, which determine what the Raft log may contain.
 //!
-//! A release applies a range of versions, and states it to the others. The log is written at the cluster version, which
-//! lies in the range of every member. It is raised by one command, once every member can apply the next one, and never
-//! goes back: the log may hold by then what an older release cannot apply.
+//! Each release supports a range of versions, and reports that range to the other servers. The log
+//! is written at the cluster version, which every server supports. A command raises the version
+//! once all servers support a higher one. It is never lowered, because the log may by then contain
+//! entries that an older release cannot apply.
 
 use crate::planted::{Planted, has};
 use std::fmt;
 
-/// A version of what the log may hold. Not the program's version: many releases may share one.
+/// A version of the log's format and features. It is not the program's version, because several
+/// releases can share one cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterVersion(pub u32);
 
-/// What one program can apply, both ends included.
+/// The inclusive range of cluster versions that a release supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct VersionRange {
-    /// The oldest.
+    /// The oldest supported version.
     pub lowest: ClusterVersion,
-    /// The newest.
+    /// The newest supported version.
     pub highest: ClusterVersion,
 }
 
-/// The first release. Every cluster begins with it, because a log without a word about its version is of it.
+/// Cluster version 1 has the basic features: vSwitches, nodes, claims for pods, and ADD and DEL.
+/// Every cluster starts at this version, because a log that records no version has version 1.
 pub const BASE: ClusterVersion = ClusterVersion(1);
-/// Clusters that grow, recover and mend themselves: `recover`, `confirm-node`, `set-cluster-version`, `repair`.
+/// Cluster version 2 added recovery from a backup or a lost quorum (`recover`, `confirm-node`),
+/// repairs (`repair`), and members that stay non-voting learners. It also introduced the stored
+/// cluster version (`set-cluster-version`).
 pub const CARE: ClusterVersion = ClusterVersion(2);
-/// ENIs and the cloud calls that are made for them: `begin-job`, `advance-job`, `note-foreign`, `set-node-pool`,
-/// `delete-node-pool`; vSwitches with a cloud's name, nodes in pools.
+/// Cluster version 3 added cloud support:
+/// - ENIs and cloud jobs (`begin-job`, `advance-job`),
+/// - node pools (`set-node-pool`, `delete-node-pool`), and nodes in pools,
+/// - vSwitches with a cloud ID, and changes to existing vSwitches (`set-vswitch`), and
+/// - addresses that are used outside Berth (`note-foreign`).
 pub const CLOUD: ClusterVersion = ClusterVersion(3);
-/// Static addresses that move in every mode, and node agents that vouch for what lives on their nodes.
+/// Cluster version 4 added:
+/// - agents' sessions, the fencing mode `lease`, and addresses that are lent to agents,
+/// - static addresses on ENIs, ENIs that move between nodes, and trunk member ENIs,
+/// - claim templates, claims with a key, and claims for secondary interfaces,
+/// - extending, transferring and moving claims,
+/// - PodNetworking rules, and
+/// - ADDs for several interfaces at once.
 pub const STATIC: ClusterVersion = ClusterVersion(4);
-/// Nodes that are tied to their machines, and what everyday use needs of commands that were there before.
+/// Cluster version 5 added:
+/// - nodes that join automatically from Kubernetes, or get their machine identity later,
+/// - tags and reservations of vSwitches (`note-vswitch`),
+/// - claims for the addresses that a running pod already has,
+/// - freeing pre-allocated addresses when a vSwitch shrinks or is deleted,
+/// - nonces for cloud jobs, and compact snapshots, and
+/// - the repair of IPv4-mapped addresses.
 pub const MACHINES: ClusterVersion = ClusterVersion(5);
-/// Nodes that say where their pods' packets are sent: `set-node-endpoint`. Revoked identities: `set-revoked`, `set-node-certificate`.
-/// Pools that are exempt from NetworkPolicies. Claims of virtual machines, and their live migration: `switch-sandbox`.
-/// Quotas, vSwitches that are limited to namespaces, and imported addresses.
+/// Cluster version 6 added:
+/// - nodes' endpoints for the overlay (`set-node-endpoint`), and their Kubernetes UIDs,
+/// - revocation of identities (`set-revoked`, `set-node-certificate`),
+/// - node pools that are exempt from NetworkPolicies,
+/// - claims for virtual machines, and live migration (`switch-sandbox`),
+/// - quotas, and vSwitches that are restricted to namespaces, and
+/// - imports, descriptions, and up to 4,096 reservations in a vSwitch.
 pub const OVERLAY: ClusterVersion = ClusterVersion(6);
-/// Restores whose result does not depend on the order in which nodes report. Addresses that are in use outside the ledger.
-/// Masquerading and announcements per vSwitch: `set-bgp-peer`, `delete-bgp-peer`.
+/// Cluster version 7 added:
+/// - restores whose result does not depend on the order in which nodes report,
+/// - withholding addresses that an unknown host or pod uses (`withhold`),
+/// - masquerading and announcements for each vSwitch, and BGP peers (`set-bgp-peer`,
+///   `delete-bgp-peer`),
+/// - the stored address ranges of CNI networks, and
+/// - imported ENIs, pools without security groups, and the ledger's UID in ENI tags.
 pub const AUDIT: ClusterVersion = ClusterVersion(7);
-/// Recoveries that begin on the nodes' word. Claims that store their life cycle. Acknowledged findings.
-/// Routers of vSwitches, BGP peers that are limited to vSwitches, and the nodes' MACs.
+/// Cluster version 8 added:
+/// - in-place recoveries, which begin when nodes have seen changes that the ledger lacks,
+/// - the stored life cycle of claims,
+/// - acknowledgements of problems that `berthctl check` reports,
+/// - routers for vSwitches, BGP peers that are limited to some vSwitches, and nodes' MAC addresses,
+/// - changing a node's machine ID, and
+/// - shared ENIs with their own security groups.
 pub const LIFE_CYCLE: ClusterVersion = ClusterVersion(8);
-/// Claims and templates that follow their owners' declarations. Binds that name the pod's workload. Fencing by the overlay.
-/// Unused vSwitches that move to another CIDR.
+/// Cluster version 9 added:
+/// - label selectors and address ranges for claim templates, and slots for running pods,
+/// - Kubernetes objects that replace a claim which a pod's ADD created,
+/// - pods' owners in allocations,
+/// - the fencing mode `overlay`, and agents that block an old pod (`set-fence`),
+/// - moving an unused vSwitch to another CIDR, and
+/// - detached ENIs that keep unused static addresses, and `recover-eni`.
 pub const OWNERS: ClusterVersion = ClusterVersion(9);
-/// Guards and repairs for rows' references. A recovered ledger's right to change the cloud. ENIs that outlive their node, and
-/// jobs that assign several claims' addresses. Binds that name their machine. Slots and keys that remember their pod.
+/// Cluster version 10 added:
+/// - checks and repairs for the references between rows,
+/// - the rule that a recovered ledger must take over its ENIs before it changes them all,
+/// - ENIs that are kept when their node is removed,
+/// - cloud jobs that assign the addresses of several claims,
+/// - the machine ID in allocations, and
+/// - the name of the last pod in slot and key claims.
 pub const INTEGRITY: ClusterVersion = ClusterVersion(10);
-/// Recoveries that remember an earlier loss of claims. Binds in another zone while a cloud job has the claim's old addresses.
-/// Long leases, refused boots and tunnel epochs. vSwitches that store whether they serve pods that name none.
-/// Free addresses without rows, steps of the clock, compressed backups, and egress claims.
+/// Cluster version 11 added:
+/// - recoveries that record an earlier loss of claims,
+/// - moving a claim to another zone while a cloud job still has its old addresses,
+/// - extended leases for restarting agents, refused boot IDs, and tunnel epochs,
+/// - the stored `auto_assign` setting of vSwitches,
+/// - dropping the rows of free addresses (`forget`),
+/// - recorded clock jumps, and compressed backups, and
+/// - egress claims.
 pub const LOSSES: ClusterVersion = ClusterVersion(11);
-/// A version that no release has. A program applies it when an upgrade is rehearsed.
+/// A cluster version that no release has yet. Test builds support it in order to rehearse an
+/// upgrade.
 pub const REHEARSAL: ClusterVersion = ClusterVersion(12);
 
-/// What this program applies. Its lower end rises when a release stops reading an old log.
+/// Returns the cluster versions that this release supports. The lower bound rises when a release
+/// drops support for an old log format.
 pub fn applies() -> VersionRange {
     VersionRange {
         lowest: BASE,
@@ -83,13 +134,14 @@ impl fmt::Display for ClusterVersion {
 // === impl VersionRange ===
 
 impl VersionRange {
-    /// What a program of the first release applies, which did not state it.
+    /// The range that is assumed for a server that reports none. Such a server predates cluster
+    /// versions, and supports only version 1.
     pub const UNSTATED: Self = Self {
         lowest: BASE,
         highest: BASE,
     };
 
-    /// Whether this version can be applied.
+    /// Returns true if the version is within this range.
     pub fn contains(&self, version: ClusterVersion) -> bool {
         (self.lowest..=self.highest).contains(&version)
     }

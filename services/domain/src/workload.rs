@@ -1,13 +1,16 @@
-//! Workloads, written "KIND/NAME", and the pods that a claim template selects by them or by labels.
+//! Helpers for workload names of the form "KIND/NAME", and for matching pods to claim templates by
+//! workload or labels.
 
 use crate::id::{Owners, PodName};
 use crate::pod_networking::Labels;
 use crate::row::{ClaimTemplate, LabelSelector};
 use std::fmt;
 
-/// Kubernetes cuts the name off there before it adds a random end to it (`GenerateName` in k8s.io/apiserver, names.go).
+/// The length to which Kubernetes truncates a name before it appends a random suffix
+/// (`GenerateName` in k8s.io/apiserver, names.go).
 const GENERATED_BASE_MAX: usize = 58;
-/// The controllers that name their pods after themselves, each with kubectl's short name.
+/// The kinds of controllers that name their pods after themselves, each with its short name in
+/// kubectl.
 const KINDS: [(&str, &str); 9] = [
     ("CloneSet", "clone"),
     ("CronJob", "cj"),
@@ -20,7 +23,8 @@ const KINDS: [(&str, &str); 9] = [
     ("StatefulSet", "sts"),
 ];
 
-/// Kubernetes' controllers that give every pod a new name. Stored rows depend on this list, so a change needs a cluster version.
+/// The kinds of Kubernetes controllers that give every pod a new name. Stored rows depend on this
+/// list, so changing it needs a new cluster version.
 const RENAMING_KINDS: [&str; 6] = [
     "CronJob",
     "DaemonSet",
@@ -30,26 +34,30 @@ const RENAMING_KINDS: [&str; 6] = [
     "ReplicationController",
 ];
 
-/// The pods of its namespace that a claim template is for. A pod must match all that is given.
+/// Describes which pods in its namespace a claim template is for. A pod must match both the
+/// workload and the selector, where they are set.
 #[derive(Clone, Copy, Debug)]
 pub struct Selection<'a> {
-    /// The workload, with its kind in any spelling; empty = any.
+    /// The workload as "KIND/NAME", or empty for any workload. The kind may have any spelling that
+    /// kubectl accepts.
     pub workload: &'a str,
     pub selector: Option<&'a LabelSelector>,
 }
 
-/// Kind and name.
+/// Splits "KIND/NAME" into the kind and the name. Without a slash, the kind is empty.
 pub fn split(workload: &str) -> (&str, &str) {
     workload.split_once('/').unwrap_or(("", workload))
 }
 
-/// The workload with a well-known kind as Kubernetes spells it: "Deployment/web" for "deployments.apps/web".
+/// Normalizes a well-known kind to Kubernetes' spelling. For example, "deployments.apps/web"
+/// becomes "Deployment/web".
 pub fn canonical(workload: &str) -> String {
     let (kind, name) = split(workload);
     known_kind(kind).map_or_else(|| workload.to_owned(), |kind| format!("{kind}/{name}"))
 }
 
-/// Whether a workload that somebody typed is this one, which Kubernetes has named.
+/// Returns true if `typed`, which is a workload as a user wrote it, refers to the workload that
+/// Kubernetes calls `actual`.
 pub fn is_same(typed: &str, actual: &str) -> bool {
     let (typed_kind, typed_name) = split(typed);
     let (kind, name) = split(actual);
@@ -57,7 +65,8 @@ pub fn is_same(typed: &str, actual: &str) -> bool {
         && (is_spelling_of(typed_kind, kind) || known_kind(typed_kind) == Some(kind))
 }
 
-/// How the names of a workload's pods begin; none = they may have any name.
+/// Returns the prefix of the names of a workload's pods, or `None` if its kind is unknown and they
+/// may have any name.
 pub fn pod_prefix(workload: &str) -> Option<String> {
     let (kind, name) = split(workload);
     known_kind(kind)?;
@@ -65,19 +74,22 @@ pub fn pod_prefix(workload: &str) -> Option<String> {
     Some(prefix.map(|letter| letter.to_ascii_lowercase()).collect())
 }
 
-/// Whether an owner gives every pod a new name. Others, such as a database's operator, may keep names.
+/// Returns true if this owner is known to give every pod a new name. Other owners, such as database
+/// operators, may reuse names.
 pub fn renames_pods(owner: &str) -> bool {
     RENAMING_KINDS.contains(&split(owner).0)
 }
 
-/// The StatefulSet that would give a pod this name, and the pod's ordinal there.
+/// Interprets a pod's name as that of a StatefulSet's pod, and returns the StatefulSet and the
+/// ordinal. Returns `None` if the name does not end in an ordinal.
 pub fn stateful_set_of(pod: &PodName) -> Option<(String, u32)> {
     let (set, ordinal) = pod.as_str().rsplit_once('-')?;
     let ordinal = ordinal.parse().ok()?;
     Some((format!("StatefulSet/{set}"), ordinal))
 }
 
-/// The name of the CronJob that would give a Job this name. It appends the scheduled minute since 1970.
+/// Returns the name of the CronJob that would give a Job this name, if any. A CronJob appends the
+/// scheduled time in minutes since 1970.
 pub fn cron_job_of(job: &str) -> Option<&str> {
     let (name, minute) = job.strip_prefix("Job/")?.rsplit_once('-')?;
     (minute.len() >= 8 && minute.bytes().all(|byte| byte.is_ascii_digit())).then_some(name)
@@ -90,7 +102,8 @@ fn known_kind(typed: &str) -> Option<&'static str> {
     found.map(|(kind, _)| kind)
 }
 
-/// kubectl takes any letter case, the plural, and an API group after a dot.
+/// Returns true if `typed` is a spelling of `kind` that kubectl accepts: in any letter case, in the
+/// plural, or followed by a dot and an API group.
 fn is_spelling_of(typed: &str, kind: &str) -> bool {
     let word = typed.split_once('.').map_or(typed, |(word, _)| word);
     let is = |stem: &str, ending: &str| {
@@ -103,7 +116,7 @@ fn is_spelling_of(typed: &str, kind: &str) -> bool {
 }
 
 impl ClaimTemplate {
-    /// The pods that take its slots.
+    /// Returns the criteria for the pods that may take this template's slots.
     pub fn selection(&self) -> Selection<'_> {
         Selection {
             workload: self.workload.as_str(),
@@ -113,7 +126,7 @@ impl ClaimTemplate {
 }
 
 impl Selection<'_> {
-    /// Whether it selects a pod with these owners and labels.
+    /// Returns true if a pod with these owners and labels is selected.
     pub fn selects(self, owners: &[&str], labels: &Labels) -> bool {
         let is_owned = if self.workload.is_empty() {
             self.selector.is_some()
@@ -126,7 +139,8 @@ impl Selection<'_> {
                 .is_none_or(|one| one.mismatch(labels).is_none())
     }
 
-    /// Whether it may select a pod of which only the name is known.
+    /// Returns true if a pod with this name could be selected, when its owners and labels are
+    /// unknown.
     pub fn may_select(self, pod: &PodName) -> bool {
         pod_prefix(self.workload).is_none_or(|prefix| pod.as_str().starts_with(&prefix))
     }
@@ -143,17 +157,18 @@ impl fmt::Display for Selection<'_> {
 }
 
 impl Owners {
-    /// Each owner as "KIND/NAME", the topmost first.
+    /// Iterates over the owners as "KIND/NAME", starting with the top-level owner.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.as_str().split(',')
     }
 
-    /// Whether the topmost owner is a custom resource that is recorded with its API group: "Job.batch.volcano.sh/train".
+    /// Returns true if the top-level owner is a custom resource that is recorded with its API
+    /// group, as in "Job.batch.volcano.sh/train".
     pub fn has_group(&self) -> bool {
         split(self.workload()).0.contains('.')
     }
 
-    /// The topmost owner.
+    /// Returns the top-level owner as "KIND/NAME".
     pub fn workload(&self) -> &str {
         self.iter().next().unwrap_or_default()
     }

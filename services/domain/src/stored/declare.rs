@@ -1,6 +1,7 @@
-//! The declaration of what is stored.
+//! The `stored!` macro, which declares a type together with its encoding and its hash.
 
-/// Whether fields are declared in the order of their numbers; 0 stands for several.
+/// Returns true if the field numbers are strictly ascending. The number 0 represents a flattened
+/// group of fields, and always gives false.
 pub(crate) const fn ascend(numbers: &[u32]) -> bool {
     let mut place = 0;
     let mut last = 0;
@@ -14,17 +15,28 @@ pub(crate) const fn ascend(numbers: &[u32]) -> bool {
     true
 }
 
-/// Declares a struct or an enum that is stored.
+/// Declares a struct or an enum, and implements its encoding, decoding and hashing.
 ///
-/// A struct's field is `pub name: Type = NUMBER,`. In place of the number may stand: `flat`, its own fields are among the others;
-/// `(among N)`, the same for a type that says by itself which they are; `(default N)`, a default is not written; `(fixed N)`, always
-/// 8 bytes; `(signed N)`, short for small ones of either sign; `(flagged N)`, whether it is there, then what it is.
-/// `=> HOW` says what is hashed if it is not just the value: `unhashed`, nothing; `bare`, what it is if it is there, and else nothing;
-/// `late`, the same with a mark before it; `(function)`, what this function writes of the whole row. **A new field is `late`**: rows
-/// without it have to hash as they always did.
+/// A struct's field is written as `pub name: Type = NUMBER,`. These forms can replace the number:
+/// - `flat`: the value's own fields are stored directly in this message.
+/// - `(among N)`: the type's `Field` implementation stores several fields, starting at N.
+/// - `(default N)`: the field is omitted if it has its default value.
+/// - `(fixed N)`: a number that is stored in 8 bytes.
+/// - `(signed N)`: a signed number in zigzag encoding.
+/// - `(flagged N)`: an optional number, stored as a presence flag followed by the value.
 ///
-/// An enum's variant is `Name(..) = NUMBER hashed NUMBER`, and one of its numbers is there. A variant's fields have numbers too, unless
-/// it is one value alone. 0 = none of the numbers is there. `(empty N)` is an empty message, where else `true` stands for a variant without fields.
+/// A field is hashed by its value, unless one of these follows `=>`:
+/// - `unhashed`: the field is not hashed.
+/// - `bare`: an optional value is hashed if it is present, without a marker.
+/// - `late`: the field is hashed only if it is set, after a marker.
+/// - `(function)`: this function writes the bytes to hash, given the whole row.
+///
+/// **A new field must be `late`**, so that rows without it keep their hashes.
+///
+/// An enum's variant is written as `Name(..) = NUMBER hashed NUMBER`. The first number is the field
+/// that stores the variant, and the second is its tag in the hash. A variant's fields need numbers
+/// too, unless it has a single value. The variant with number 0 is stored as no field at all. A
+/// variant without fields is stored as `true`, or as an empty message if its number is `(empty N)`.
 macro_rules! stored {
     (
         $(#[$about:meta])*

@@ -1,8 +1,9 @@
-//! Reads fields. Bytes from a disk or a peer give a value or an error, never a panic.
+//! Decodes protobuf fields. Any bytes from a disk or a peer produce a value or an error, and never
+//! a panic.
 
 use super::{Error, Field};
 
-/// What one field holds.
+/// The undecoded value of one protobuf field.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Raw<'a> {
     Number(u64),
@@ -10,19 +11,20 @@ pub(crate) enum Raw<'a> {
     Bytes(&'a [u8]),
 }
 
-/// The fields of one message. Each is taken by its number; what nobody has taken is of a later version.
+/// A reader for the fields of one message, which are requested by number. A field that is never
+/// requested must come from a newer release, and causes an error.
 #[derive(Debug)]
 pub(crate) struct Input<'a> {
     all: &'a [u8],
-    /// Behind what was looked at last.
+    /// The bytes after the field that was examined last.
     rest: &'a [u8],
-    /// Which number was looked for last.
+    /// The field number that was requested last.
     last: u32,
-    /// How many bytes belong to fields that were taken.
+    /// The total size of the fields that have been read, which is used to detect unknown fields.
     taken: usize,
 }
 
-/// Inlined, because nearly every tag and length is one byte.
+/// Reads a varint. The one-byte case is inlined, because it covers nearly every tag and length.
 #[inline(always)]
 fn number(from: &mut &[u8]) -> Result<u64, Error> {
     match from.split_first() {
@@ -41,7 +43,7 @@ fn long_number(from: &mut &[u8]) -> Result<u64, Error> {
         number |= u64::from(byte & 0x7f) << (7 * place);
         if byte & 0x80 == 0 {
             *from = &from[place + 1..];
-            // The tenth byte has room for one bit.
+            // Reject an overflow. The tenth byte can hold only the last bit of a `u64`.
             let fits = place < 9 || *byte <= 1;
             return fits.then_some(number).ok_or(Error::Message);
         }
@@ -49,7 +51,7 @@ fn long_number(from: &mut &[u8]) -> Result<u64, Error> {
     Err(Error::Message)
 }
 
-/// The first field and its number; none = there are no more.
+/// Reads the next field and its number, or returns `None` at the end of the input.
 #[inline(always)]
 fn first<'a>(from: &mut &'a [u8]) -> Result<Option<(u32, Raw<'a>)>, Error> {
     if from.is_empty() {
@@ -75,7 +77,7 @@ fn first<'a>(from: &mut &'a [u8]) -> Result<Option<(u32, Raw<'a>)>, Error> {
     Ok(Some((number, raw)))
 }
 
-/// Fields that were just written, each with its number.
+/// Splits bytes that were just encoded into their fields, each with its number.
 pub(super) fn split(mut bytes: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     std::iter::from_fn(move || {
         let before = bytes;
@@ -112,7 +114,7 @@ impl<'a> Raw<'a> {
         std::str::from_utf8(self.bytes()?).map_err(|_| Error::Message)
     }
 
-    /// A list of numbers stands in one field.
+    /// Decodes a packed list of numbers, and calls `each` for every number.
     pub(crate) fn numbers(
         self,
         mut each: impl FnMut(u64) -> Result<(), Error>,
@@ -124,7 +126,7 @@ impl<'a> Raw<'a> {
         Ok(())
     }
 
-    /// The fields in it.
+    /// Decodes the value as a nested message, using `read`.
     pub(crate) fn message<T>(
         self,
         what: &'static str,
@@ -137,7 +139,7 @@ impl<'a> Raw<'a> {
 // === impl Input ===
 
 impl<'a> Input<'a> {
-    /// What `read` makes of a message, if it takes all of it.
+    /// Decodes a message with `read`. Returns an error if `read` leaves any field unread.
     pub(crate) fn whole<T>(
         all: &'a [u8],
         what: &'static str,
@@ -156,32 +158,35 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// A field as its type says it.
+    /// Reads the field with this number as a `T`.
     pub(crate) fn field<T: Field>(&mut self, number: u32) -> Result<T, Error> {
         T::read(number, self)
     }
 
-    /// As [`super::Output::fixed`] wrote it.
+    /// Reads an 8-byte number that [`super::Output::fixed`] wrote.
     pub(crate) fn fixed(&mut self, number: u32) -> Result<u64, Error> {
         self.take(number)?.map_or(Ok(0), Raw::fixed)
     }
 
-    /// As [`super::Output::signed`] wrote it.
+    /// Reads a zigzag-encoded number that [`super::Output::signed`] wrote.
     pub(crate) fn signed(&mut self, number: u32) -> Result<i32, Error> {
         let value: u32 = self.field(number)?;
         Ok((value >> 1) as i32 ^ -((value & 1) as i32))
     }
 
-    /// As [`super::Output::flagged`] wrote it.
+    /// Reads an optional number that [`super::Output::flagged`] wrote as a presence flag and a
+    /// value.
     pub(crate) fn flagged(&mut self, number: u32) -> Result<Option<u64>, Error> {
         let (is_there, value): (bool, u64) = (self.field(number)?, self.field(number + 1)?);
         Ok(is_there.then_some(value))
     }
 
-    /// The field with this number, or the next one with it; none = there is none. They stand in the order of their numbers.
+    /// Returns the next field with the number `wanted`, or `None` if there is none. The fields must
+    /// be stored in numerical order.
     #[inline]
     pub(crate) fn take(&mut self, wanted: u32) -> Result<Option<Raw<'a>>, Error> {
-        // Nearly always the next field is the wanted one or a later one, and its tag and length are a byte each.
+        // This is the fast path. The next field nearly always has the wanted number or a higher
+        // one, and its tag and length take one byte each.
         let (raw, length) = match *self.rest {
             _ if wanted < self.last => return self.search(wanted),
             [] => (None, 0),
@@ -218,7 +223,9 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// The first field whose number is one of a kind's; without one 0 if that is one, else an error says what is missing, or of a later version.
+    /// Reads the field that selects an enum's variant, which is the first one whose number
+    /// satisfies `is_one`. If there is none, returns variant 0 if the enum has that. Otherwise the
+    /// error reports a missing or unknown field.
     pub(crate) fn choose(
         &mut self,
         what: &'static str,

@@ -1,8 +1,8 @@
-//! Writes fields.
+//! Encodes protobuf fields.
 
 use super::{Field, Value};
 
-/// Bytes to which fields are appended.
+/// A buffer to which encoded fields are appended.
 #[derive(Debug, Default)]
 pub(crate) struct Output(Vec<u8>);
 
@@ -33,15 +33,16 @@ impl Output {
         self.0.push(number as u8);
     }
 
-    /// With their length.
+    /// Writes the bytes, preceded by their length.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.number(bytes.len() as u64);
         self.raw(bytes);
     }
 
-    /// What `write` writes, with its length before it.
+    /// Calls `write`, and inserts the length of its output before that output.
     pub(crate) fn sized(&mut self, write: impl FnOnce(&mut Self)) {
-        // Most lengths fit one byte, and then nothing has to move.
+        // Reserve one byte for the length. Most lengths fit into it, so the data rarely has to be
+        // moved.
         let mut place = self.len();
         self.0.push(0);
         write(self);
@@ -54,24 +55,24 @@ impl Output {
         self.0[place] = length as u8;
     }
 
-    /// A field as its type says it.
+    /// Writes a field in its type's encoding, which may omit a default value.
     pub(crate) fn field(&mut self, number: u32, value: &impl Field) {
         value.write(number, self);
     }
 
-    /// A field that is there, whatever its value is.
+    /// Writes a field, even if it has the default value.
     pub(crate) fn one<T: Value>(&mut self, number: u32, value: &T) {
         self.number(u64::from(number) << 3 | if T::IS_NUMBER { 0 } else { 2 });
         value.write_value(self);
     }
 
-    /// A field with these fields in it.
+    /// Writes a field that holds a nested message, whose fields `write` produces.
     pub(crate) fn message(&mut self, number: u32, write: impl FnOnce(&mut Self)) {
         self.number(u64::from(number) << 3 | 2);
         self.sized(write);
     }
 
-    /// A number that always has 8 bytes.
+    /// Writes a number as a field of 8 bytes. The value 0 is omitted.
     pub(crate) fn fixed(&mut self, number: u32, value: u64) {
         if value != 0 {
             self.number(u64::from(number) << 3 | 1);
@@ -79,18 +80,19 @@ impl Output {
         }
     }
 
-    /// A number of either sign: 0, -1, 1, -2 are 0, 1, 2, 3.
+    /// Writes a signed number in zigzag encoding, which maps 0, -1, 1, -2 to 0, 1, 2, 3.
     pub(crate) fn signed(&mut self, number: u32, value: i32) {
         self.field(number, &(((value << 1) ^ (value >> 31)) as u32));
     }
 
-    /// Whether it is there, then what it is.
+    /// Writes an optional number as two fields: a presence flag at `number`, and the value at
+    /// `number + 1`.
     pub(crate) fn flagged(&mut self, number: u32, value: Option<u64>) {
         self.field(number, &value.is_some());
         self.field(number + 1, &value.unwrap_or(0));
     }
 
-    /// Puts the fields that were written from `start` on into the order of their numbers.
+    /// Sorts the fields that were written from the offset `start` on by their numbers.
     pub(crate) fn sort(&mut self, start: usize) {
         if !super::input::split(&self.0[start..]).is_sorted_by_key(|field| field.0) {
             let mut fields: Vec<_> = super::input::split(&self.0[start..]).collect();

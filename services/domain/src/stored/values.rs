@@ -1,4 +1,4 @@
-//! Values that are no messages of their own, and addresses.
+//! The encodings of basic types, such as numbers, enums without fields, and IP addresses.
 
 use super::{Error, Field, Input, Message, Output, Raw, Value};
 use crate::address::{AddressRange, NetworkKind, Subnet};
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// A type that is another one with a name.
+/// Implements `Value` for a newtype, by delegating to the inner type.
 macro_rules! newtype {
     ($name:ident($inner:ty)) => {
         impl $crate::stored::Value for $name {
@@ -46,7 +46,8 @@ macro_rules! newtype {
 }
 pub(crate) use newtype;
 
-/// An enum without fields: its place in its declaration, from a first number on. New variants come last.
+/// Implements `Value` for enums without fields. A variant is stored as its position in the
+/// declaration plus `$first`, so new variants must be added at the end.
 macro_rules! numbered {
     ($($name:ident from $first:literal, $what:literal;)*) => {
         $(impl $crate::stored::Value for $name {
@@ -180,7 +181,8 @@ impl<const N: usize> Value for [u8; N] {
     }
 }
 
-/// The name of a command: no other text is the program's own.
+/// Stores the name of a command. Decoding accepts only known command names, because it must return
+/// a static string.
 impl Value for &'static str {
     fn write_value(&self, to: &mut Output) {
         to.bytes(self.as_bytes());
@@ -238,7 +240,7 @@ impl<T: Value + Clone + Ord> Field for BTreeSet<T> {
     }
 }
 
-/// A message with 4 or 16 bytes, in network order.
+/// An IP address is stored as a message with 4 or 16 bytes, in network order.
 impl Value for IpAddr {
     fn write_value(&self, to: &mut Output) {
         to.sized(|to| match self {
@@ -278,7 +280,7 @@ impl Value for IpAddr {
     }
 }
 
-/// An allocation, and whether it was made just now.
+/// Stores an allocation together with a flag that is true if the command created it.
 impl Message for (Arc<Allocation>, bool) {
     const WHAT: &'static str = "bound address";
 
