@@ -1,4 +1,5 @@
-//! The cluster as the command line names it: one client for whoever leads, and one per endpoint for what each says of itself.
+//! The connection to the cluster that the command line specifies. Commands use it to call the
+//! leader, or to query individual servers about their own state.
 
 use std::time::Duration;
 
@@ -11,13 +12,15 @@ use crate::error::Error;
 use crate::output::Format;
 use crate::output::listing::Listing;
 
-/// The most that the servers give at once; a longer list takes more calls.
+/// The largest page size that the servers accept. A longer list takes several requests.
 pub const PAGE_SIZE: u32 = 500;
 
-/// How long whoever says nothing waits for the nodes' agents to give back what they were lent: they hear of it within 15 s.
+/// The default timeout for requests that must wait until the nodes' agents return addresses that
+/// were lent to them for use without a leader. The agents learn of such a request within 15 s.
 const LENT_BACK: Duration = Duration::from_secs(30);
 
-/// What every command is given.
+/// The context in which every command runs: the client for the cluster, the connection options and
+/// the output options.
 #[derive(Debug)]
 pub struct Session {
     client: Client,
@@ -29,7 +32,7 @@ pub struct Session {
 // === impl Session ===
 
 impl Session {
-    /// Checks the options; connects to nobody yet.
+    /// Validates the connection options and creates the client. No connection is opened yet.
     pub fn open(connection: &Connection, format: Format) -> Result<Self, Error> {
         let tls = connection.to_context().tls()?;
         let options = Options {
@@ -37,7 +40,8 @@ impl Session {
             tunnels: connection.tunnels.clone(),
             hosts_file: connection.hosts_file.clone(),
             deadline: connection.timeout,
-            // Who mistyped an endpoint wants to hear of it at once.
+            // Fail at once if no server is reachable, so that a user who mistyped an endpoint does
+            // not have to wait.
             wait_for_server: false,
             traceparent: std::env::var("TRACEPARENT").ok(),
             ..Options::endpoints(&connection.endpoints)
@@ -50,27 +54,28 @@ impl Session {
         })
     }
 
-    /// The same, for a command that shows only a part of its list.
+    /// Returns the session with the given options for filtering, sorting and limiting lists.
     pub fn with(self, listing: Listing) -> Self {
         Self { listing, ..self }
     }
 
-    /// Which part of a list is shown.
+    /// Returns the user's options for filtering, sorting and limiting lists.
     pub fn listing(&self) -> &Listing {
         &self.listing
     }
 
-    /// How it reaches the cluster.
+    /// Returns the options for connecting to the cluster.
     pub fn connection(&self) -> &Connection {
         &self.connection
     }
 
-    /// Asks whoever leads.
+    /// Returns the client, which finds the leader automatically.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// The same, for what node agents may have to make room for first.
+    /// Returns a client with a longer default timeout, for requests that may have to wait until the
+    /// nodes' agents return addresses. A non-default `--timeout` is used unchanged.
     pub fn patient_client(&self) -> Client {
         let is_default = self.connection.timeout == TIMEOUT;
         self.client.within(if is_default {
@@ -80,28 +85,31 @@ impl Session {
         })
     }
 
-    /// How the answer will be printed.
+    /// Returns the output format that the user chose.
     pub fn format(&self) -> Format {
         self.format
     }
 
-    /// As given.
+    /// Returns the server endpoints as they were configured, without any that were discovered.
     pub fn endpoints(&self) -> &[String] {
         &self.connection.endpoints
     }
 
-    /// Servers before cluster version 5 know no masks: they would reset what is not named.
+    /// Fails if the leader does not support field masks, which were added in cluster version 5.
+    /// Such a server would reset every setting that the command does not specify.
     pub async fn check_masks(&self) -> Result<(), Error> {
         self.check_release("reset the settings that you did not specify")
             .await
     }
 
-    /// Refuses a leader of release 0.1.0, and says what it would do wrong.
+    /// Fails if the leader runs release 0.1.0. `mistake` completes the error message with what that
+    /// release would do wrong.
     pub async fn check_release(&self, mistake: &str) -> Result<(), Error> {
         self.check_version(5, mistake).await
     }
 
-    /// Servers before cluster version 7 do not know a vSwitch's `outside`.
+    /// Fails if the leader does not support a vSwitch's `outside` settings, which were added in
+    /// cluster version 7.
     pub async fn check_outside(&self) -> Result<(), Error> {
         self.check_version(7, "ignore the settings for masquerading and announcing")
             .await
@@ -126,11 +134,13 @@ impl Session {
         }
     }
 
-    /// What every endpoint given says of itself.
+    /// Requests the cluster status from each configured endpoint, and returns each server's own
+    /// answer.
     pub async fn each_cluster_status(
         &self,
     ) -> Vec<(String, Result<v1::ClusterStatusResponse, Error>)> {
-        // All at once: the time limit is of the whole command, and those that are away use all of it.
+        // Query all endpoints concurrently. The timeout applies to the whole command, and an
+        // unreachable server uses all of it.
         let asked = self.client.each().into_iter().map(|(endpoint, client)| {
             let asking = async move { client.cluster_status(Default::default()).await };
             (endpoint, tokio::spawn(asking))
@@ -138,7 +148,8 @@ impl Session {
         gathered(asked.collect()).await
     }
 
-    /// What each of these endpoints says of itself, all asked at once.
+    /// Sends the request `ask` to each of `endpoints` concurrently, and returns each server's own
+    /// answer.
     pub async fn each<R, F, A>(&self, endpoints: &[String], ask: F) -> Result<Answers<R>, Error>
     where
         R: Send + 'static,
@@ -153,7 +164,7 @@ impl Session {
         Ok(gathered(asked).await)
     }
 
-    /// What this endpoint says of itself.
+    /// Requests the cluster status from the server at `endpoint` only.
     pub async fn cluster_status_of(
         &self,
         endpoint: &str,
@@ -163,7 +174,7 @@ impl Session {
     }
 }
 
-/// Every endpoint's answer, in the order asked.
+/// The result from each queried endpoint, in the order in which the endpoints were given.
 pub type Answers<R> = Vec<(String, Result<R, Error>)>;
 
 async fn gathered<R>(

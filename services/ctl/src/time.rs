@@ -1,4 +1,4 @@
-//! Moments as people write them, read into milliseconds since 1970; and back.
+//! Parses the times that users type into milliseconds since 1970, and formats them again.
 
 mod parser;
 pub mod zone;
@@ -9,20 +9,22 @@ use berth_conventions::input::length_of_time;
 use berth_proto::json::rfc3339;
 use jiff::tz::{Offset, TimeZone};
 
-/// A moment of the servers' clock, copied from their answer, is not refused because this machine's clock is late.
+/// How far in the future a time may be and still be accepted as past. This lets users copy a time
+/// from the servers' output even if this machine's clock is behind.
 const CLOCKS_DIFFER_MS: u64 = 60 * 1000;
 
-/// Stands for all that was before it, too: on the wire 0 is no moment.
+/// The earliest time that can be sent to the servers, because 0 means "not set" in the API. Earlier
+/// times are clamped to it.
 const FIRST: Moment = Moment(1);
 
-/// A moment, ms since 1970.
+/// A point in time, in milliseconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment(pub u64);
 
 // === impl Moment ===
 
 impl Moment {
-    /// The machine's wall clock.
+    /// Returns the current time of this machine's wall clock.
     pub fn now() -> Self {
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
         Self(since.map_or(0, |since| {
@@ -30,19 +32,21 @@ impl Moment {
         }))
     }
 
-    /// RFC 3339 with milliseconds, UTC: `2026-01-31T14:02:11.000Z`.
+    /// Formats the time as RFC 3339 in UTC with milliseconds, such as `2026-01-31T14:02:11.000Z`.
     pub fn rfc3339(self) -> String {
         rfc3339(self.0)
     }
 }
 
-/// Reads what a user typed, for clap. Says on stderr if the machine's zone would give another moment.
+/// Parses a time given on the command line, as a clap value parser. Prints a note to stderr if the
+/// machine's own time zone would give a different result.
 pub fn parse(text: &str) -> Result<Moment, String> {
     let now = Moment::now();
     let read = |zone: &TimeZone| parser::read(text, now, zone).map(|at| at.max(FIRST));
     zone::here().map_or_else(
         |unknown| {
-            // A time that means the same everywhere needs no zone.
+            // The configured time zone is invalid. Still accept a time whose meaning does not
+            // depend on the zone.
             let elsewhere = TimeZone::fixed(Offset::constant(1));
             let moment = read(&TimeZone::UTC);
             if moment == read(&elsewhere) {
@@ -63,12 +67,13 @@ pub fn parse(text: &str) -> Result<Moment, String> {
     )
 }
 
-/// Reads a length of time, for clap.
+/// Parses a duration such as `30s`, as a clap value parser.
 pub fn parse_distance(text: &str) -> Result<Duration, String> {
     length_of_time(text)
 }
 
-/// A moment of which the answer is known already. Clocks of two machines differ a little.
+/// Parses a time that must be in the past, as a clap value parser. A time slightly in the future is
+/// accepted, because the clocks of two machines can differ.
 pub fn parse_past(text: &str) -> Result<Moment, String> {
     past(parse(text)?, Moment::now())
 }

@@ -1,4 +1,4 @@
-//! One moment out of what people type or copy from elsewhere.
+//! Parses a point in time from the formats that users type or copy from logs.
 
 use berth_conventions::input::length_of_time;
 use jiff::civil::{Date, Time};
@@ -10,7 +10,8 @@ use super::Moment;
 const FORMS: &str =
     "write 2026-01-31 14:02, 14:02, \"yesterday 14:02\", 1h (ago) or seconds since 1970";
 
-/// What has been understood of a text, part by part; each part may be there once.
+/// The date, time of day and time zone that were found in a text. Each part may appear at most
+/// once.
 #[derive(Default)]
 struct Said {
     date: Option<Date>,
@@ -18,7 +19,8 @@ struct Said {
     zone: Option<TimeZone>,
 }
 
-/// The moment that the text means at `now`, by the clocks of `here` where it names no offset.
+/// Parses `text` as a point in time. Relative times are resolved against `now`, and times without
+/// an offset are read in the zone `here`.
 pub(super) fn read(text: &str, now: Moment, here: &TimeZone) -> Result<Moment, String> {
     let text = text.trim();
     if text.eq_ignore_ascii_case("now") {
@@ -35,7 +37,8 @@ pub(super) fn read(text: &str, now: Moment, here: &TimeZone) -> Result<Moment, S
     Ok(Moment(now.0.saturating_sub(distance_ms)))
 }
 
-/// `5m ago`, `5m`, `-5m`: all of them so long before now.
+/// Parses a time relative to now, and returns how long ago it is. `5m ago`, `5m` and `-5m` all mean
+/// five minutes ago.
 fn distance(text: &str) -> Result<std::time::Duration, String> {
     let before = text.strip_prefix('-').unwrap_or(text);
     let cut = before.len().saturating_sub("ago".len());
@@ -54,7 +57,8 @@ fn distance(text: &str) -> Result<std::time::Duration, String> {
     }
 }
 
-/// A number alone, as programs log it: seconds, or by its length ms, µs or ns.
+/// Parses a Unix timestamp. The number of digits determines whether it is in seconds, ms, µs or ns.
+/// Returns `None` if `text` is not a number.
 fn since_1970(text: &str) -> Option<Result<Moment, String>> {
     let number = text.strip_prefix('@').unwrap_or(text);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -83,11 +87,12 @@ fn since_1970(text: &str) -> Option<Result<Moment, String>> {
 // === impl Said ===
 
 impl Said {
-    /// None = this is no date or clock time, or only partly one.
+    /// Parses a date, a time of day, or both, with an optional zone. Returns `None` if any part of
+    /// `text` is something else.
     fn read(text: &str, now: Moment, here: &TimeZone) -> Option<Self> {
         let mut said = Self::default();
         let mut words: Vec<&str> = text.split_whitespace().collect();
-        // `2026-01-31T14:02` is a date and a clock time.
+        // Split a value such as `2026-01-31T14:02` into its date and its time of day.
         if let Some((date, rest)) = words.first()?.split_once(['T', 't'])
             && date.ends_with(|c: char| c.is_ascii_digit())
         {
@@ -117,11 +122,14 @@ impl Said {
         if let Some(is_afternoon) = half {
             said.clock = Some(of_half(said.clock?, is_afternoon)?);
         }
-        // An offset alone, or of a whole day, says nothing.
+        // Accept a time zone only together with a time of day. A zone alone, or with just a date,
+        // is not a valid time.
         (said.clock.is_some() || (said.date.is_some() && said.zone.is_none())).then_some(said)
     }
 
-    /// `+08:00`, `Z` or `pm` right behind a clock time.
+    /// Parses the text directly after a time of day, which may be an offset such as `+08:00` or
+    /// `Z`, or `am` or `pm`. Returns `Some(false)` if that part was already given, and `None` if it
+    /// is invalid.
     fn rest_of_clock(&mut self, rest: &str, half: &mut Option<bool>) -> Option<bool> {
         if rest.eq_ignore_ascii_case("am") || rest.eq_ignore_ascii_case("pm") {
             return Some(half.replace(rest.eq_ignore_ascii_case("pm")).is_none());
@@ -148,7 +156,8 @@ impl Said {
         if let Some(date) = self.date {
             return on(date);
         }
-        // The last time that it was so late: today, or yesterday if it is still to come.
+        // Without a date, use the most recent occurrence of this time of day: today, or yesterday
+        // if it has not been reached yet.
         let today = day(now, zone, 0).ok_or_else(none)?;
         match on(today)? {
             moment if moment > now => on(today.checked_sub(1.day()).map_err(|_| none())?),
@@ -157,14 +166,15 @@ impl Said {
     }
 }
 
-/// So many days before today, by the clocks of that zone.
+/// Returns the date `before` days before today in the time zone `zone`.
 fn day(now: Moment, zone: &TimeZone, before: i64) -> Option<Date> {
     let now = Timestamp::from_millisecond(i64::try_from(now.0).ok()?).ok()?;
     let today = zone.to_datetime(now).date();
     today.checked_sub(before.days()).ok()
 }
 
-/// `2026-01-31`, `2026/1/31`. The year stands first: 01/02/2026 means two days.
+/// Parses a date such as `2026-01-31` or `2026/1/31`. The year must come first, because a date like
+/// 01/02/2026 is ambiguous.
 fn date(word: &str) -> Option<Date> {
     let parts: Vec<&str> = word.split(['-', '/']).collect();
     let [year, month, day] = parts.as_slice() else {
@@ -176,13 +186,14 @@ fn date(word: &str) -> Option<Date> {
     Date::new(year.parse().ok()?, month.parse().ok()?, day.parse().ok()?).ok()
 }
 
-/// The clock time, and what stands right behind it.
+/// Splits `word` into a leading time of day and the text that follows it.
 fn split_clock(word: &str) -> (&str, &str) {
     let belongs = |c: char| c.is_ascii_digit() || matches!(c, ':' | '.' | ',');
     word.split_at(word.find(|c| !belongs(c)).unwrap_or(word.len()))
 }
 
-/// `14:02`, `9:02:11`, `14:02:11.250`; some programs log `14:02:11,250`.
+/// Parses a time of day such as `14:02`, `9:02:11` or `14:02:11.250`. A decimal comma is accepted
+/// too, because some programs log `14:02:11,250`.
 fn clock_time(text: &str) -> Option<Time> {
     let (clock, fraction) = text.split_once(['.', ',']).unwrap_or((text, "0"));
     let parts: Vec<&str> = clock.split(':').collect();
@@ -204,7 +215,7 @@ fn clock_time(text: &str) -> Option<Time> {
     .ok()
 }
 
-/// Twelve is the first hour of each half.
+/// Converts a 12-hour time to a 24-hour time. 12 am becomes hour 0, and 12 pm hour 12.
 fn of_half(clock: Time, is_afternoon: bool) -> Option<Time> {
     let hour = match clock.hour() {
         hour @ 1..=12 => hour % 12 + if is_afternoon { 12 } else { 0 },
@@ -213,9 +224,11 @@ fn of_half(clock: Time, is_afternoon: bool) -> Option<Time> {
     clock.with().hour(hour).build().ok()
 }
 
-/// `Z`, `UTC`, `+08:00`, `+0800`, `+08` or `Asia/Shanghai`. Short names such as CST mean several zones.
+/// Parses a time zone such as `Z`, `UTC`, `+08:00`, `+0800`, `+08` or `Asia/Shanghai`.
+/// Abbreviations such as CST are not accepted, because they are ambiguous.
 pub(super) fn zone(word: &str) -> Option<TimeZone> {
-    // `+08:00[Asia/Shanghai]`: the offset says it.
+    // In a value such as `+08:00[Asia/Shanghai]`, use only the offset, which already determines the
+    // time.
     let word = word.split_once('[').map_or(word, |(offset, _)| offset);
     if ["z", "utc", "gmt"].contains(&word.to_ascii_lowercase().as_str()) {
         return Some(TimeZone::UTC);

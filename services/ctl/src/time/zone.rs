@@ -1,6 +1,7 @@
-//! The time zone of whoever types and reads: that of `--time-zone`, a context or the variable TZ, else UTC.
+//! Selects the time zone in which times are parsed and displayed. It comes from `--time-zone`, a
+//! context or the `TZ` variable, and defaults to UTC.
 //!
-//! The machine's own zone is no default, because scripts rely on UTC.
+//! The machine's own zone is not the default, because scripts rely on UTC.
 
 use std::sync::{Once, OnceLock};
 
@@ -8,10 +9,12 @@ use berth_conventions::output::note;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-/// Until `main` has chosen one it is UTC, so that tests are the same everywhere.
+/// The time zone that `main` has selected. UTC is used while it is unset, so that tests behave the
+/// same on every machine.
 static ZONE: OnceLock<Chosen> = OnceLock::new();
 
-/// Where the zone is named.
+/// Where the name of the time zone comes from: the `--time-zone` flag, a saved context, or the
+/// environment.
 pub enum Source {
     Flag(String),
     Context(String),
@@ -23,7 +26,8 @@ struct Chosen {
     is_from_flag: bool,
 }
 
-/// Only the first call counts. A zone that is not known is told to whoever needs it.
+/// Selects the time zone for this process. Only the first call has any effect. If the zone is
+/// unknown, the error is reported later, when the zone is needed.
 pub fn choose(source: &Source) {
     let zone = match source {
         Source::Flag(name) => named(name),
@@ -52,7 +56,7 @@ fn named(name: &str) -> Result<TimeZone, String> {
     } else if std::env::var_os("TZ").is_some() {
         TimeZone::try_system().ok()
     } else {
-        // A machine without /etc/localtime runs on UTC.
+        // Fall back to UTC, which is the zone of a machine without `/etc/localtime`.
         Some(TimeZone::try_system().unwrap_or(TimeZone::UTC))
     };
     zone.ok_or_else(|| {
@@ -60,24 +64,26 @@ fn named(name: &str) -> Result<TimeZone, String> {
     })
 }
 
-/// Checks a zone's name, for clap.
+/// Validates the name of a time zone, as a clap value parser.
 pub fn parse(name: &str) -> Result<String, String> {
     named(name).map(|_| name.trim().to_owned())
 }
 
-/// Where a clock time without an offset is meant.
+/// Returns the selected time zone, in which times without an offset are interpreted. Fails if its
+/// name is unknown.
 pub fn here() -> Result<TimeZone, String> {
     ZONE.get()
         .map_or(Ok(TimeZone::UTC), |chosen| chosen.zone.clone())
 }
 
-/// The machine's zone, unless the command line leaves no doubt which one is meant.
+/// Returns the machine's own time zone, for warnings about a possible mix-up. Returns `None` if the
+/// user chose a zone explicitly with `--time-zone`.
 pub fn of_machine() -> Option<TimeZone> {
     ZONE.get().filter(|chosen| !chosen.is_from_flag)?;
     TimeZone::try_system().ok()
 }
 
-/// `Asia/Tokyo`, or today's offset if it has no name.
+/// Returns the zone's IANA name, such as `Asia/Tokyo`, or its current UTC offset if it has no name.
 pub fn name(zone: &TimeZone) -> String {
     match zone.iana_name() {
         Some(name) => name.to_owned(),
@@ -88,7 +94,8 @@ pub fn name(zone: &TimeZone) -> String {
     }
 }
 
-/// Says once that a time was not read by the machine's clock.
+/// Prints a note that the time `text` was read in a different zone than the machine's. The note is
+/// printed at most once.
 pub(super) fn note_difference(text: &str, used: &TimeZone, machine: &TimeZone) {
     static NOTED: Once = Once::new();
     NOTED.call_once(|| {
@@ -100,7 +107,8 @@ pub(super) fn note_difference(text: &str, used: &TimeZone, machine: &TimeZone) {
     });
 }
 
-/// A time of ours, RFC 3339 in UTC, for people: the same moment by their clock, with its offset. JSON keeps UTC.
+/// Converts an RFC 3339 time in UTC to the selected time zone, with its offset. This is for
+/// human-readable output only, since JSON always uses UTC.
 pub fn shown(utc: &str) -> String {
     match here() {
         Ok(zone) => shown_in(utc, &zone),

@@ -1,4 +1,4 @@
-//! A pool of nodes, its settings and what it has.
+//! Displays a node pool with its settings and its numbers of nodes and ENIs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use berth_proto::v1;
 use super::Item;
 use crate::output::table;
 
-/// "pods-h, pods-i (draining)"
+/// Formats the pool's vSwitches and marks those that are draining, such as "pods-h, pods-i
+/// (draining)".
 fn drawn_from(pool: &v1::NodePool) -> String {
     let shown = |name: &String| match pool.draining.contains(name) {
         true => format!("{name} (draining)"),
@@ -25,7 +26,8 @@ fn warmed_up(pool: &v1::NodePool) -> String {
     }
 }
 
-/// "after 10m idle, 5 every 1m"
+/// Formats how the pool releases idle addresses, such as "after 10m idle, 5 at once, every 1m".
+/// Returns an empty string if it does not release them over time.
 fn reclaimed(pool: &v1::NodePool) -> String {
     let time = |ms| humantime::format_duration(Duration::from_millis(ms)).to_string();
     if pool.reclaim_after_ms == 0 {

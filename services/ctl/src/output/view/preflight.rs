@@ -1,4 +1,5 @@
-//! What was seen of an account, as it is shown.
+//! Displays the result of `berthctl cloud preflight`, which checks a cloud account before Berth
+//! uses it.
 
 use berth_cloud::instance_type::InstanceTypeFacts;
 use berth_cloud::preflight::{Finding as Found, Question, Seen};
@@ -8,47 +9,48 @@ use serde::Serialize;
 use crate::output::Document;
 use crate::output::table;
 
-/// The whole of it.
+/// The result of checking a cloud account with `berthctl cloud preflight`.
 #[derive(Debug, Serialize)]
 pub struct Preflight {
-    /// Whether nothing is missing.
+    /// True if the account has everything that Berth needs.
     pub holds: bool,
-    /// One for each action that Berth needs.
+    /// The result of the permission check for each cloud API action that Berth needs.
     pub rights: Vec<Right>,
-    /// Those that were named and are there.
+    /// The instances that the user named and that exist.
     pub instances: Vec<Machine>,
-    /// Those that were named, or are in the instances' VPCs.
+    /// The vSwitches that the user named, or else all vSwitches in the instances' VPCs.
     pub vswitches: Vec<VSwitch>,
-    /// ENIs in those VPCs, whoever's, primary ones not counted.
+    /// The number of secondary ENIs in the instances' VPCs, regardless of who created them.
     pub enis: usize,
-    /// How many of those the account may have in the region; nothing = it could not be seen.
+    /// The account's quota of secondary ENIs in the region, or `None` if it could not be read.
     pub eni_quota: Option<u64>,
-    /// What is missing, then advice.
+    /// The problems found: first the missing requirements, and then the recommendations.
     pub findings: Vec<Finding>,
 }
 
-/// Whether an action is allowed.
+/// The result of checking the permission for one cloud API action.
 #[derive(Debug, Serialize)]
 pub struct Right {
-    /// As RAM policies have it.
+    /// The action's name, as it is written in RAM (Resource Access Management) policies.
     pub action: String,
-    /// "allowed", "failed", or "not tried" for what would change something.
+    /// The result: "allowed", "failed", or "not tried" for an action that would change something.
     pub state: String,
-    /// Why it failed.
+    /// The error message if the action failed, and otherwise empty.
     pub reason: String,
 }
 
-/// A machine with what its type has room for.
+/// A cloud instance, with the network limits of its instance type.
 #[derive(Debug, Serialize)]
 pub struct Machine {
     pub id: String,
     pub instance_type: String,
     pub zone: String,
-    /// ENIs, the primary one included; nothing = the cloud did not say.
+    /// The maximum number of ENIs including the primary one, or `None` if the cloud did not report
+    /// it.
     pub enis: Option<u32>,
-    /// IPv4 addresses on each.
+    /// The maximum number of IPv4 addresses per ENI.
     pub addresses_per_eni: Option<u32>,
-    /// Whether pods can have ENIs of their own through a trunk.
+    /// Whether the instance type supports a trunk ENI, through which pods can have their own ENIs.
     pub can_trunk: Option<bool>,
 }
 
@@ -56,27 +58,27 @@ pub struct Machine {
 pub struct VSwitch {
     pub id: String,
     pub zone: String,
-    /// Its IPv4 CIDR.
+    /// The vSwitch's IPv4 CIDR.
     pub cidr: String,
-    /// Its IPv6 CIDR; empty = none.
+    /// The vSwitch's IPv6 CIDR, or an empty string if it has none.
     pub ipv6_cidr: String,
-    /// Addresses left.
+    /// The number of addresses that are still available in the vSwitch.
     pub available: u64,
 }
 
-/// Something that stands in the way, or will.
+/// A problem with the cloud account that prevents Berth from working, or may do so later.
 #[derive(Debug, Serialize)]
 pub struct Finding {
-    /// "missing" or "advice".
+    /// "missing" for an unmet requirement, or "advice" for a recommendation.
     pub severity: String,
-    /// With what to look at.
+    /// A description of the problem, including what to check.
     pub message: String,
 }
 
 // === impl Preflight ===
 
 impl Preflight {
-    /// What is shown of what was seen.
+    /// Builds the result from the data `seen` in the cloud and the user's `question`.
     pub fn new(seen: &Seen, question: &Question) -> Self {
         let tried = seen.rights.iter().map(|(action, ended)| Right {
             action: action.name().to_owned(),

@@ -1,4 +1,4 @@
-//! A namespace's quota, and how much of it is used.
+//! Displays a namespace's address quota, and how much of it is used.
 
 use berth_proto::v1;
 

@@ -1,4 +1,4 @@
-//! The replicas, by their own words and the leader's.
+//! Displays the servers' Raft state, as reported by each server and by the leader.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -8,51 +8,56 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::output::table;
 
-/// What every endpoint said of itself, and what the leader said of all.
+/// The result of `berthctl raft status`: each server's report about itself, and the leader's view
+/// of all members.
 #[derive(Debug, Serialize)]
 pub struct RaftStatus {
-    /// Registered in the ledger.
+    /// The cluster's ID, as recorded in the ledger.
     pub cluster_id: String,
-    /// Null while there is none.
+    /// The leader's member ID, or `None` if there is no leader.
     pub leader_id: Option<u64>,
-    /// Null while there is none, or it is not known.
+    /// The leader's client endpoint, or `None` if there is no leader or its endpoint is unknown.
     pub leader_endpoint: Option<String>,
-    /// The highest term seen.
+    /// The highest Raft term that any server reported.
     pub term: u64,
-    /// As the leader, else the first endpoint, knows them.
+    /// The cluster's members according to the leader, or according to another server if the leader
+    /// did not answer.
     pub members: Vec<Member>,
-    /// One entry per endpoint that answered.
+    /// The status of each server that answered.
     pub replicas: Vec<Replica>,
-    /// Endpoints that did not answer, and why.
+    /// The endpoints that did not answer, each with the error.
     pub unreachable: Vec<Unreachable>,
 }
 
-/// A member of the cluster.
+/// A member of the Raft cluster, as seen by one server.
 #[derive(Debug, Serialize)]
 pub struct Member {
     #[serde(flatten)]
     pub said: v1::Member,
-    /// In place of the message's own: null unless the leader said so.
+    /// The highest log index that the member is known to have. Only the leader knows this, so it is
+    /// `None` otherwise. It overrides the field of the same name in the flattened message.
     pub matched_index: Option<u64>,
-    /// Whether the member has answered lately; null unless the leader said so.
+    /// Whether the member has responded to the leader recently. `None` unless this is the leader's
+    /// view.
     pub recently_active: Option<bool>,
 }
 
-/// A replica's own view.
+/// One server's own view of the Raft cluster.
 #[derive(Debug, Serialize)]
 pub struct Replica {
     pub endpoint: String,
     #[serde(flatten)]
     pub view: v1::ClusterStatusResponse,
-    /// In place of the message's own.
+    /// The members as this server sees them. This overrides the field of the same name in the
+    /// flattened message.
     pub members: Vec<Member>,
 }
 
-/// An endpoint that did not answer.
+/// An endpoint that did not answer the status request.
 #[derive(Debug, Serialize)]
 pub struct Unreachable {
     pub endpoint: String,
-    /// One sentence.
+    /// The error message for this endpoint.
     pub why: String,
 }
 
@@ -72,7 +77,7 @@ fn members(view: &v1::ClusterStatusResponse) -> Vec<Member> {
 // === impl RaftStatus ===
 
 impl RaftStatus {
-    /// Put together; the view of the newest term says who leads.
+    /// Combines the servers' answers. The answer with the highest Raft term determines the leader.
     pub fn new(
         views: Vec<(String, v1::ClusterStatusResponse)>,
         unreachable: Vec<(String, Error)>,

@@ -1,4 +1,4 @@
-//! The plan of `kubectl berth restore` and `recover`, and what came of it.
+//! Displays the plan and the result of `kubectl berth restore` and `kubectl berth recover`.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -8,35 +8,36 @@ use super::moment;
 use crate::output::Document;
 use crate::output::table;
 
-/// A cluster may have thousands.
+/// The maximum number of nodes that the plan lists by name, since a cluster may have thousands.
 const NODES_SHOWN_MAX: usize = 20;
 
-/// What would be done.
+/// The plan of a restore or recovery, which is shown to the user for confirmation.
 #[derive(Debug, Default, Serialize)]
 pub struct Plan {
-    /// The backup or volume that the new cluster is made from.
+    /// A description of the backup or volume from which the new cluster will be created.
     pub source: String,
-    /// The others that were found.
+    /// The other backups or volumes that were found.
     pub alternatives: Vec<String>,
-    /// The data that are newer than the source, and why each is not used.
+    /// The data that is newer than `source`, each entry with the reason why it is not used.
     pub newer: Vec<String>,
-    /// How many servers there will be.
+    /// The number of servers that the new cluster will have.
     pub replicas: u64,
-    /// The plan of `berthd`.
+    /// The detailed plan that `berthd` produced, as JSON.
     pub recovery: Value,
 }
 
-/// The servers run again.
+/// The result of a restore or recovery, once the servers are running again.
 #[derive(Debug, Serialize)]
 pub struct Rebuilt {
-    /// Nodes of Kubernetes whose agents have not come to the new cluster.
+    /// The Kubernetes Nodes that have not registered with the new cluster yet.
     pub unregistered_nodes: Vec<String>,
-    /// As `berthctl recover status`.
+    /// The recovery's status, as `berthctl recover status` shows it.
     #[serde(flatten)]
     pub status: v1::GetRecoveryResponse,
 }
 
-/// The other ledgers that the cluster goes on without.
+/// The result of `--other-ledger dismiss`: the ledgers found on the nodes that the cluster will not
+/// use.
 #[derive(Debug, Serialize)]
 pub struct Dismissed {
     pub dismissed: Vec<String>,

@@ -1,4 +1,5 @@
-//! The last recovery, and who lives with an address not its own.
+//! Displays the state of the last recovery, and the pods that use an address which is not assigned
+//! to them.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -7,16 +8,17 @@ use super::moment;
 use crate::output::Document;
 use crate::output::table;
 
-/// A word that was taken.
+/// The result of `berthctl recover confirm`, after the servers have accepted the confirmation.
 #[derive(Debug, Serialize)]
 pub struct Confirmed {
-    /// Whose; null = the nodes that are not known.
+    /// The node that was confirmed, or `None` if the confirmation was about unknown nodes.
     pub node: Option<String>,
     #[serde(flatten)]
     pub answer: v1::ConfirmNodeResponse,
 }
 
-/// The recovery that a reinstatement has begun. That it is still open is no failure.
+/// The result of `berthctl recover reinstate`, which is the recovery that it started. That recovery
+/// is expected to be still open, so this does not count as a failure.
 #[derive(Debug, Serialize)]
 pub struct Reinstated(pub v1::GetRecoveryResponse);
 
@@ -26,7 +28,8 @@ impl Document for Reinstated {
     }
 }
 
-/// The recovery after which the cluster has taken its ENIs over.
+/// The result of `berthctl recover take-over`: the recovery's state after the cluster has taken
+/// control of its ENIs.
 #[derive(Debug, serde::Serialize)]
 #[serde(transparent)]
 pub struct TakenOver(pub v1::GetRecoveryResponse);

@@ -1,4 +1,4 @@
-//! Pods that were refused an address.
+//! Displays the pods that were refused an address.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -8,12 +8,12 @@ use crate::output::Document;
 use crate::output::listing::Rows;
 use crate::output::table;
 
-/// What all members have refused.
+/// The pods that were refused an address, combined from all servers.
 #[derive(Debug, Serialize)]
 pub struct RefusalList {
-    /// Newest first.
+    /// The refused pods, with the most recent refusal first.
     pub items: Vec<v1::RefusedPod>,
-    /// See [`Document::left_out`].
+    /// Notes about what may be missing from the list. See [`Document::left_out`].
     #[serde(skip)]
     pub left_out: Vec<String>,
 }

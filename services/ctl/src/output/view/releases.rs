@@ -1,4 +1,4 @@
-//! The releases of berthctl, the servers and the agents.
+//! Displays the release versions of berthctl, the servers and the agents.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,8 @@ use serde::Serialize;
 
 use crate::output::{Document, table};
 
-/// The text names so many programs of one release. JSON has all of them.
+/// The maximum number of servers or agents that the text output names per release. The JSON output
+/// lists all of them.
 const NAMES_MAX: usize = 5;
 
 #[derive(Debug, Default, Serialize)]
@@ -15,12 +16,12 @@ pub struct Releases {
     pub cluster_version: Option<u32>,
     pub servers: Vec<Program>,
     pub agents: Vec<Program>,
-    /// The reasons why versions are missing.
+    /// The errors that prevented some versions from being determined.
     #[serde(skip)]
     pub errors: Vec<String>,
 }
 
-/// A server, or a node's agent.
+/// The name and release version of a server or of a node's agent.
 #[derive(Debug, Serialize)]
 pub struct Program {
     pub name: String,
@@ -56,7 +57,8 @@ impl Document for Releases {
     }
 }
 
-/// Returns a text such as "0.6.0 (worker-3), 0.7.0 (worker-1, worker-2)".
+/// Groups `programs` by release, and formats them like "0.6.0 (worker-3), 0.7.0 (worker-1,
+/// worker-2)".
 fn by_release(programs: &[Program]) -> String {
     let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for program in programs {

@@ -1,22 +1,23 @@
-//! What is left to say when something was taken away.
+//! Displays the confirmation that an object was deleted.
 
 use serde::Serialize;
 
 use crate::output::Document;
 
-/// `{"deleted": "node", "name": "worker-1", "revision": 12}`
+/// The result of a delete command. Its JSON has the form `{"deleted": "node", "name": "worker-1",
+/// "revision": 12}`.
 #[derive(Debug, Serialize)]
 pub struct Done {
     pub deleted: &'static str,
     pub name: String,
-    /// The revision at which it was gone.
+    /// The ledger revision at which the object was deleted.
     pub revision: u64,
 }
 
 // === impl Done ===
 
 impl Done {
-    /// Of something that is not there any more.
+    /// Creates the result for the deletion of the object with this `kind` and `name`.
     pub fn deleted(kind: &'static str, name: String, revision: u64) -> Self {
         Self {
             deleted: kind,

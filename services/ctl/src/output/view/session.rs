@@ -1,4 +1,5 @@
-//! A node's agent's time-limited right to speak for it.
+//! Displays agent sessions. A session is a time-limited lease that lets an agent act on behalf of
+//! its node.
 
 use berth_proto::v1;
 

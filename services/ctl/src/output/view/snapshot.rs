@@ -1,4 +1,4 @@
-//! Backups as they are shown.
+//! Displays the result of saving a backup.
 
 use std::path::PathBuf;
 
@@ -6,13 +6,13 @@ use serde::Serialize;
 
 use crate::output::Document;
 
-/// A backup that was written.
+/// A backup file that was saved successfully.
 #[derive(Debug, Serialize)]
 pub struct Saved {
     pub file: PathBuf,
-    /// Its size.
+    /// The file's size in bytes.
     pub bytes: u64,
-    /// The ledger's revision in it.
+    /// The ledger revision that the backup contains.
     pub revision: u64,
 }
 

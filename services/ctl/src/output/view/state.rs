@@ -1,8 +1,9 @@
-//! The states of an address, in the order and words in which people see them.
+//! Lists the states that an address can be in, with the names and the order used for display.
 
 use berth_proto::v1;
 
-/// Name and count of every state; no state is ever left out.
+/// Returns the name of every address state with its count, including the states whose count is
+/// zero.
 pub fn counted(counts: &v1::StateCounts) -> [(&'static str, &str); 11] {
     [
         ("free", &counts.free),

@@ -1,4 +1,4 @@
-//! A cluster's health on one screen.
+//! Displays the cluster's health on one screen, for `berthctl status`.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -6,39 +6,47 @@ use serde::Serialize;
 use crate::output::Document;
 use crate::output::table;
 
-/// The limits of the lists keep the text within 24 lines, or a few more beside another network. JSON has everything.
+/// The maximum number of subnets in the text output. Together with the two limits below, it keeps
+/// the text within 24 lines, or a few more if Berth runs alongside another pod network. The JSON
+/// output is complete.
 const SUBNETS_MAX: usize = 4;
+/// The maximum number of warning lines in the text output. Each line covers all warnings with the
+/// same reason.
 const REASONS_MAX: usize = 7;
+/// The maximum number of namespaces with pods to restart that the text output names.
 const NAMESPACES_MAX: usize = 8;
 
-/// What `berthctl status` shows.
+/// The result of `berthctl status`.
 #[derive(Debug, Serialize)]
 pub struct Overview {
-    /// A leader answers, there is a subnet, and nothing needs attention.
+    /// True if the leader answered, at least one subnet exists, and there are no warnings.
     pub is_all_right: bool,
-    /// Null = none has answered, and all else may be out of date.
+    /// The leader's name. If this is `None`, no leader answered and all other fields may be out of
+    /// date.
     pub leader: Option<String>,
-    /// The members' names.
+    /// The names of all servers in the cluster.
     pub servers: Vec<String>,
-    /// How many servers vote. Fewer than three survive no failure.
+    /// The number of voting servers. With fewer than three, the cluster cannot survive a server's
+    /// failure.
     pub voters: usize,
-    /// The release of the server that was asked.
+    /// The release version of the server that answered.
     pub version: String,
-    /// At which the log is written.
+    /// The cluster version, which determines the format of the Raft log.
     pub cluster_version: u32,
-    /// How many are registered.
+    /// The number of registered nodes.
     pub nodes: usize,
-    /// Interfaces of pods that have addresses.
+    /// The number of pod interfaces that have addresses.
     pub allocations: u64,
-    /// The fullest first.
+    /// The usage and forecast of each subnet, with the fullest first.
     pub subnets: Vec<v1::Forecast>,
-    /// What needs attention, errors first.
+    /// The problems that need attention, with errors first.
     pub warnings: Vec<v1::Trouble>,
-    /// What an administrator accepts for now.
+    /// The problems that an administrator has acknowledged for a limited time.
     pub acknowledged: Vec<v1::Trouble>,
-    /// The clusters in which Berth runs beside another pod network.
+    /// The status of each Kubernetes cluster in which Berth runs alongside another pod network.
     pub beside: Vec<v1::BesideStatus>,
-    /// The Helm values that an install without subnets has chosen, as `--set` takes them.
+    /// The Helm values that Berth chose automatically because it was installed without `subnets`,
+    /// in the form that `--set` accepts.
     pub chosen_values: Vec<String>,
 }
 
@@ -115,7 +123,8 @@ impl Overview {
         }
     }
 
-    /// One line for each reason, so that a hundred waiting pods do not hide a silent server.
+    /// Formats the warnings with one line per reason, so that a hundred waiting pods cannot hide an
+    /// unresponsive server.
     fn warnings(&self) -> String {
         let mut reasons: Vec<(&v1::Trouble, usize)> = Vec::new();
         for one in &self.warnings {

@@ -1,4 +1,5 @@
-//! What an import from Kubernetes found and did.
+//! Displays the result of importing pod addresses from Kubernetes, with `berthctl import pods` or
+//! `berthctl import whereabouts`.
 
 use std::net::IpAddr;
 
@@ -7,73 +8,79 @@ use serde::Serialize;
 use crate::output::Document;
 use crate::output::table;
 
-/// `{"dry_run": false, "subnets": [...], "findings": [...], "next": [...]}`
+/// The result of an import of pod addresses: what happened to each subnet, the problems found, and
+/// the next steps.
 #[derive(Debug, Default, Serialize)]
 pub struct Takeover {
-    /// Nothing was changed.
+    /// True if this was a dry run, so nothing was changed.
     pub dry_run: bool,
-    /// One for each vSwitch.
+    /// The result for each vSwitch.
     pub subnets: Vec<SubnetReport>,
-    /// The worst first.
+    /// The problems found, with the most severe first.
     pub findings: Vec<Finding>,
-    /// What to do now, a sentence each.
+    /// The next steps for the user, one sentence each.
     pub next: Vec<String>,
 }
 
-/// What becomes of one subnet.
+/// The result of importing one subnet.
 #[derive(Debug, Serialize)]
 pub struct SubnetReport {
-    /// Its name in Berth.
+    /// The name of the subnet's vSwitch in Berth.
     pub vswitch: String,
-    /// IPv4 first.
+    /// The vSwitch's CIDRs, with IPv4 first.
     pub cidrs: Vec<String>,
-    /// What no pod gets.
+    /// The address ranges that no pod can get.
     pub exclusions: Vec<String>,
-    /// The definitions that use it, as "NAMESPACE/NAME".
+    /// The NetworkAttachmentDefinitions that use the subnet, as "NAMESPACE/NAME".
     pub networks: Vec<String>,
-    /// Addresses that Berth has for their pods, since now or earlier.
+    /// The number of addresses that Berth has assigned to their pods, in this import or an earlier
+    /// one.
     pub adopted: usize,
-    /// Addresses that pods have, and Berth does not know.
+    /// The number of addresses that pods have and Berth has not adopted yet.
     pub to_adopt: usize,
-    /// "ready", "blocked", "imported", "frozen" or "switched".
+    /// The state of the subnet's import: "ready", "blocked", "imported", "frozen" or "switched".
     pub state: &'static str,
 }
 
-/// One thing that is wrong, or worth knowing.
+/// A problem or a noteworthy condition that an import has found.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Finding {
-    /// Decides whether it stops the import.
+    /// The type of the problem, which determines whether it blocks the import.
     pub kind: Kind,
-    /// Null if it is about a definition or a pool.
+    /// The affected address, or `None` if the problem is not about a single address.
     pub address: Option<IpAddr>,
-    /// The cause, and what to do.
+    /// A message that explains the cause and what to do.
     pub message: String,
 }
 
-/// The worst first.
+/// The type of a problem that an import has found. The variants are ordered from most to least
+/// severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// Two have one address.
+    /// Two pods, or a pod and something else, have the same address.
     Duplicate,
-    /// Berth cannot take it over.
+    /// Berth cannot take over the address or subnet.
     Conflict,
-    /// A pod has an address that its IPAM has not recorded, and may give out again.
+    /// A pod has an address that the old IP address manager has not recorded, and so could assign
+    /// again.
     Untracked,
-    /// Recorded for a pod that does not have it.
+    /// The old IP address manager has recorded an address for a pod that does not have it.
     Leak,
-    /// The old IPAM's records disagree.
+    /// The old IP address manager's records are inconsistent with each other.
     Mismatch,
-    /// A pod has an excluded address.
+    /// A pod has an address that is excluded from its subnet.
     Excluded,
-    /// A key of a definition had no effect, or has another one after the switch.
+    /// A key in a NetworkAttachmentDefinition had no effect, or will have a different effect after
+    /// the switch to Berth.
     Config,
-    /// A pod shows no address yet.
+    /// A pod is still starting, and does not show its address yet.
     Starting,
 }
 
 impl Finding {
-    /// Whether an address is doubled, or could be.
+    /// Returns true if this problem blocks the import, because an address is or could become
+    /// duplicated.
     pub fn is_blocking(&self) -> bool {
         self.kind <= Kind::Conflict
     }

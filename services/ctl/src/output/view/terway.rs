@@ -1,4 +1,4 @@
-//! What an import from Terway found and did.
+//! Displays the result of `berthctl import terway`.
 
 use std::collections::BTreeSet;
 
@@ -6,19 +6,21 @@ use serde::Serialize;
 
 use crate::output::{Document, table};
 
-/// `{"dry_run": false, "nodes": [...], "findings": [...], "next": [...]}`
+/// The result of an import from Terway: what happened to each node, the problems found, and the
+/// next steps.
 #[derive(Debug, Default, Serialize)]
 pub struct TerwayImport {
-    /// Nothing was changed.
+    /// True if this was a dry run, so nothing was changed.
     pub dry_run: bool,
     pub nodes: Vec<NodeReport>,
-    /// The worst first.
+    /// The problems found, with the most severe first.
     pub findings: BTreeSet<Finding>,
-    /// What to do now, a sentence each.
+    /// The next steps for the user, one sentence each.
     pub next: Vec<&'static str>,
 }
 
-/// What this run adopts on one node, or would.
+/// The numbers of ENIs, pods and fixed addresses that the import adopts on one node, or would adopt
+/// in a dry run.
 #[derive(Debug, Serialize)]
 pub struct NodeReport {
     pub node: String,
@@ -32,9 +34,9 @@ pub struct NodeReport {
 #[serde(rename_all = "lowercase")]
 pub enum State {
     Ready,
-    /// It has a conflict, and stays as it was.
+    /// The node has a conflict, so it was left unchanged.
     Blocked,
-    /// Terway has stopped, and the import has then failed.
+    /// Terway was stopped on the node, but the import then failed.
     Stopped,
     Imported,
 }
@@ -42,20 +44,21 @@ pub enum State {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Finding {
     pub kind: Kind,
-    /// Empty = it is about the cluster.
+    /// The affected node's name, or an empty string if the problem concerns the whole cluster.
     pub node: String,
-    /// The cause, and what to do.
+    /// A message that explains the cause and what to do.
     pub message: String,
 }
 
-/// The worst first.
+/// The type of a problem found in an import from Terway. The variants are ordered from most to
+/// least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// It stops the node's import.
+    /// A conflict that prevents the node from being imported.
     Conflict,
     Restart,
-    /// Berth has no equivalent, or needs a Helm value for it.
+    /// A Terway setting that has no equivalent in Berth, or that needs a Helm value.
     Setting,
     Note,
 }
@@ -71,7 +74,8 @@ impl Finding {
 }
 
 impl TerwayImport {
-    /// `is_last`: Terway has no other nodes.
+    /// Adds the next steps for the user to the report. `is_last` is true if Terway manages no other
+    /// nodes.
     pub fn conclude(&mut self, is_last: bool) {
         self.next.push(if self.has_stopped() {
             "No pod can start on the stopped node. Import it again, or give it back to Terway by removing its label k8s.aliyun.com/ignore-by-terway."

@@ -1,4 +1,4 @@
-//! Forecasts, consumers and reservations.
+//! Displays subnet usage forecasts, the largest consumers of addresses, and reservations.
 
 use berth_proto::v1;
 
@@ -13,7 +13,8 @@ fn days(days: Option<f64>) -> String {
         .unwrap_or_default()
 }
 
-/// The subnet, or "10.0.3.9-10.0.3.20" if only a network's range of it counts.
+/// Returns the addresses that a forecast covers: the subnet's CIDR, or a range such as
+/// "10.0.3.9-10.0.3.20" if a network may use only part of the subnet.
 pub fn counted_part(forecast: &v1::Forecast) -> String {
     match forecast.ranges.as_slice() {
         [] => forecast.cidr.clone(),

@@ -1,4 +1,4 @@
-//! The plan and the result of `berthctl cloud verify`.
+//! Displays the plan and the result of `berthctl cloud verify`.
 
 use berth_cloud::verify::{NOT_TRIED, Plan, Problem, Report, TAG};
 use serde::Serialize;
@@ -11,9 +11,9 @@ pub struct Planned {
     instance_type: String,
     vswitch: String,
     security_groups: Vec<String>,
-    /// The most test ENIs at one time.
+    /// The maximum number of test ENIs that exist at the same time.
     enis: u32,
-    /// Test ENIs of an earlier run.
+    /// The IDs of test ENIs left over from an earlier run, which are deleted first.
     leftovers: Vec<String>,
     behaviours: Vec<Behaviour>,
 }
@@ -23,9 +23,9 @@ pub struct Verification {
     holds: bool,
     #[serde(flatten)]
     run: Planned,
-    /// Why the run ended early.
+    /// The reason why the run ended early, if it did.
     failure: Option<String>,
-    /// What could not be deleted, and why.
+    /// The test resources that could not be deleted, each with the reason.
     left: Vec<String>,
     never_tried: &'static [&'static str],
 }
@@ -34,11 +34,11 @@ pub struct Verification {
 struct Behaviour {
     name: &'static str,
     assumption: &'static str,
-    /// "as assumed", "differs", "skipped" or "not tried".
+    /// The result of testing this behaviour: "as assumed", "differs", "skipped" or "not tried".
     result: &'static str,
-    /// What the cloud did instead, or why it was skipped.
+    /// What the cloud did instead of the assumed behaviour, or why the test was skipped.
     detail: Option<String>,
-    /// What the difference means.
+    /// The effect on Berth if the cloud's behaviour differs.
     consequence: Option<&'static str>,
 }
 

@@ -1,4 +1,4 @@
-//! The cluster version as it is shown.
+//! Displays the cluster version, and the versions that each server supports.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -6,30 +6,34 @@ use serde::Serialize;
 use crate::output::Document;
 use crate::output::table;
 
-/// What the log is written at, and who can apply what.
+/// The result of `berthctl version show`: the cluster version, and the range of versions that each
+/// server supports.
 #[derive(Debug, Serialize)]
 pub struct Versions {
-    /// The version that the log is written at.
+    /// The cluster version, which determines the format of the Raft log.
     pub cluster_version: u32,
     pub asked_member: u64,
-    /// Null while there is none.
+    /// The leader's member ID, or `None` if there is no leader.
     pub leader_id: Option<u64>,
-    /// By id.
+    /// The cluster's members, ordered by ID.
     pub members: Vec<Member>,
-    /// Why the version does not rise now; null if there is no higher one, or nobody said.
+    /// The reason why the cluster version has not been raised yet. `None` if there is no higher
+    /// version, or the server gave no reason.
     pub waits_for: Option<String>,
 }
 
-/// One member's program.
+/// The cluster versions that one server supports.
 #[derive(Debug, Serialize)]
 pub struct Member {
-    /// The raft id.
+    /// The server's Raft member ID.
     pub id: u64,
-    /// As configured.
+    /// The server's configured name.
     pub name: String,
-    /// The oldest cluster version that it applies; null: not said yet.
+    /// The oldest cluster version that the server supports, or `None` if it has not reported that
+    /// yet.
     pub lowest: Option<u32>,
-    /// The newest; null: not said yet.
+    /// The newest cluster version that the server supports, or `None` if it has not reported that
+    /// yet.
     pub highest: Option<u32>,
 }
 

@@ -1,4 +1,4 @@
-//! A vSwitch and its addresses counted in every state.
+//! Displays a vSwitch with its settings and the number of its addresses in each state.
 
 use berth_proto::json::family_name;
 use berth_proto::v1;
@@ -7,7 +7,7 @@ use super::state::counted;
 use super::{Item, yes_or_no};
 use crate::output::table;
 
-/// States that share a column.
+/// The address states that are summed up in the list's OTHER column.
 const OTHER: [&str; 5] = [
     "reserved",
     "releasing",
@@ -16,7 +16,7 @@ const OTHER: [&str; 5] = [
     "foreign",
 ];
 
-/// A column for each family.
+/// Formats a table of address counts, with one row per state and one column per address family.
 fn states(counts: &[v1::StateCounts]) -> String {
     let families = counts.iter().map(|counts| family_name(counts.family));
     let header: Vec<&str> = ["STATE"].into_iter().chain(families).collect();
@@ -31,8 +31,9 @@ fn states(counts: &[v1::StateCounts]) -> String {
     table::columns(&header, states.chain([sum]))
 }
 
-/// The first few of what may be thousands.
+/// Formats a vSwitch's reservations. Only the first few are listed, because there may be thousands.
 fn reservations(row: &v1::VSwitch) -> String {
+    /// The maximum number of reservations to list.
     const NAMED_MAX: usize = 10;
     let named = row.reservations.iter().take(NAMED_MAX);
     let named: Vec<String> = named
@@ -48,7 +49,8 @@ fn reservations(row: &v1::VSwitch) -> String {
     }
 }
 
-/// Empty for a vSwitch without such settings.
+/// Describes whether the vSwitch's pods are masqueraded. Returns an empty string if it has no
+/// settings for outside traffic.
 fn masquerade(row: &v1::VSwitch) -> String {
     let Some(outside) = &row.outside else {
         return String::new();
