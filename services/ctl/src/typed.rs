@@ -1,7 +1,9 @@
-//! Words a refusal in terms of the command line: `--cooling 3d` where the API says `cooling_ms: 259200000`.
+//! Rewrites the server's error messages in terms of the command line. For example, it shows
+//! `--cooling 3d` where the API says `cooling_ms: 259200000`.
 //!
-//! An argument is found by the refusal's field, or by its value in the message. Commands do nothing for this, as long as a flag or its
-//! Rust field is named like the API's field; [`ALIASES`] has the others.
+//! The argument at fault is found from the field that the error names, or from its value in the
+//! message. This works automatically if a flag or its Rust field has the same name as the API
+//! field. Other flags must be listed in [`ALIASES`].
 
 use std::time::Duration;
 
@@ -12,7 +14,8 @@ use clap::{Arg, ArgMatches, Command};
 
 use crate::error::Error;
 
-/// (a field as [`plain`] writes it, the arguments that set it if none of its own name was given)
+/// Maps API fields to the arguments that set them under a different name. Each field is written as
+/// [`plain`] returns it. An alias is only used if no argument with the field's own name was given.
 const ALIASES: &[(&str, &[&str])] = &[
     ("address", &["ip"]),
     ("addresses", &["address"]),
@@ -38,19 +41,21 @@ const ALIASES: &[(&str, &[&str])] = &[
     ("to-member-id", &["to"]),
     ("until", &["for"]),
 ];
-/// Fields for the thing that a command is about, which is its first positional argument.
+/// The API fields that name the object which a command operates on. They correspond to the
+/// command's first positional argument.
 const SUBJECTS: [&str; 6] = ["name", "vswitch", "pod", "claim", "range", "address"];
 
-/// The arguments of the command that was run.
+/// The arguments of the command that was run, with the values that the user gave for them.
 pub struct Typed(Vec<Argument>);
 
 struct Argument {
     id: String,
-    /// None = it is positional.
+    /// The argument's long flag, or `None` if it is positional.
     flag: Option<String>,
-    /// What stands before a value: "--cooling ", "NAME " or "BERTH_TLS_CA=".
+    /// The text to print before a value of this argument, such as "--cooling ", "NAME " or
+    /// "BERTH_TLS_CA=".
     label: String,
-    /// Empty = it was not given.
+    /// The values that the user gave. Empty if the argument was not given.
     values: Vec<String>,
 }
 
@@ -71,14 +76,16 @@ impl Typed {
         Self(all.collect())
     }
 
-    /// The error's sentence, after the arguments that caused it.
+    /// Returns the error's message, prefixed with the command-line arguments that caused it if they
+    /// can be identified.
     pub fn explain(&self, error: &Error) -> String {
         let sentence = error.sentence();
         let explained = match error {
             Error::Call(CallError::Refused(refusal)) if is_about_input(refusal.code()) => {
                 self.of_field(&refusal.field, &sentence)
             }
-            // It may come from a context instead.
+            // Blame a connection option only if it was given as an argument, because its value may
+            // come from a saved context instead.
             Error::Call(CallError::Option { option, .. }) if !self.setting(option).is_empty() => {
                 self.of_field(option, &sentence)
             }
@@ -97,9 +104,11 @@ impl Typed {
     fn of_field(&self, field: &str, sentence: &str) -> Option<String> {
         let stripped = sentence.strip_prefix(&format!("{field}: "));
         let reason = stripped.unwrap_or(sentence);
-        // What follows the first semicolon is advice, with examples.
+        // Search for argument values only before the first semicolon. The rest of the message is
+        // advice, whose examples could match by accident.
         let cause = reason.split("; ").next().unwrap_or(reason);
-        // Commands join --cluster and a name into one field.
+        // Blame `--cluster` if the message is about the cluster, because commands combine it with a
+        // name into a single API field.
         let cluster = Some(self.setting("cluster")).filter(|_| cause.starts_with("cluster "));
         let cluster = cluster.filter(|given| !given.is_empty());
         let mut blamed = cluster.unwrap_or_else(|| self.setting(field));
@@ -107,7 +116,9 @@ impl Typed {
             .given()
             .filter(|(_, value)| is_cited(cause, value))
             .collect();
-        // Without the prefix, the field is only a kind of thing, which several arguments may name.
+        // If the message does not start with the field's name, the field only names a kind of
+        // object that several arguments could refer to. Then keep only the arguments whose value
+        // appears in the message.
         let is_another = stripped.is_none() && !cited.is_empty();
         if is_another || blamed.iter().any(|(_, value)| has_word(cause, value)) {
             blamed.retain(|(_, value)| has_word(cause, value));
@@ -116,14 +127,15 @@ impl Typed {
         blamed.extend(cited);
         blamed.retain(|(one, value)| one.flag.is_some() || !has_word(cause, value));
         let reason = self.with_flags(&in_durations(field, reason));
-        // A flag that is missing.
+        // If the error is about a flag that was not given, put that flag's name before the message.
         let missing = self.flag(field).filter(|_| stripped.is_some() && !is_found);
         let reason = missing.map_or(reason.clone(), |flag| format!("{flag}: {reason}"));
         (is_found || !blamed.is_empty() || self.flag(field).is_some())
             .then(|| after(&blamed, &reason))
     }
 
-    /// berthctl's own errors begin with the flag, or quote the value.
+    /// Adds the responsible arguments to an error that berthctl itself produced. Such a message
+    /// either starts with the flag or quotes the value.
     fn of_own_error(&self, sentence: &str) -> Option<String> {
         if let Some((flag, _)) = sentence
             .strip_prefix("--")
@@ -133,7 +145,8 @@ impl Typed {
         }
         let cause = sentence.split("; ").next()?;
         let is_quoted = |value: &str| {
-            // Of `--sort-by -FIELD` and `--filter FIELD=VALUE`, the field is quoted.
+            // For `--sort-by -FIELD` and `--filter FIELD=VALUE`, the message quotes only the field,
+            // so look for that too.
             let field = value
                 .split(['=', '!', '<', '>', '~'])
                 .next()
@@ -155,7 +168,7 @@ impl Typed {
             .flat_map(|one| one.values.iter().map(move |value| (one, value.as_str())))
     }
 
-    /// The values that were given for a field of the API.
+    /// Returns the arguments and values that the user gave for the API field `field`.
     fn setting(&self, field: &str) -> Vec<Given<'_>> {
         let name = plain(field);
         let named = |names: &[&str]| -> Vec<Given<'_>> {
@@ -179,7 +192,8 @@ impl Typed {
             .unwrap_or_default()
     }
 
-    /// This command's flag for a field, with its value if it has exactly one.
+    /// Returns this command's flag for the API field `field`, followed by its value if exactly one
+    /// was given.
     fn flag(&self, field: &str) -> Option<String> {
         let one = self.0.iter().find(|one| one.is(&plain(field)))?;
         let flag = one.flag.as_ref()?;
@@ -189,7 +203,8 @@ impl Typed {
         })
     }
 
-    /// "required when reclaim_batch is set" names a field too.
+    /// Replaces API field names inside a message with the corresponding flags, as in "required when
+    /// reclaim_batch is set".
     fn with_flags(&self, reason: &str) -> String {
         let word = |word: &str| {
             let field = word.trim_end_matches([',', ';', ':']);
@@ -234,7 +249,8 @@ impl Argument {
     }
 }
 
-/// Ends with clap's message and status, but without Rust's words for numbers: "0 is not in 1..=500".
+/// Prints a clap error and exits with its status. Rust's messages about numbers, such as "0 is not
+/// in 1..=500", are replaced with plain English.
 pub fn exit(error: &clap::Error) -> ! {
     let cause = std::error::Error::source(error).map(ToString::to_string);
     let cause = cause.unwrap_or_default();
@@ -258,7 +274,8 @@ pub fn exit(error: &clap::Error) -> ! {
     std::process::exit(error.exit_code())
 }
 
-/// The command that lists the kind of thing that was not found.
+/// If `error` says that an object was not found, returns the subcommand whose `list` shows objects
+/// of that kind.
 fn lister(error: &Error) -> Option<&str> {
     let Error::Call(CallError::Refused(refusal)) = error else {
         return None;
@@ -276,7 +293,8 @@ fn lister(error: &Error) -> Option<&str> {
     }
 }
 
-/// The others are about the cluster's state or the caller's rights, whatever was typed.
+/// Returns true if a refusal with this `code` is caused by the user's input. The other codes are
+/// about the cluster's state or the caller's permissions, regardless of the arguments.
 fn is_about_input(code: RefusalCode) -> bool {
     use RefusalCode::{
         AddressInUse, AlreadyExists, Invalid, Membership, NotFound, OutOfRange, Overlap,
@@ -287,7 +305,8 @@ fn is_about_input(code: RefusalCode) -> bool {
     )
 }
 
-/// A field as a flag would be named: "ipv4.cidr" is "cidr", and "until_wall_ms" is "until".
+/// Converts an API field name to the name that its flag would have. For example, "ipv4.cidr"
+/// becomes "cidr", and "until_wall_ms" becomes "until".
 fn plain(field: &str) -> String {
     let name = field.replace(['_', '.'], "-");
     let name = ["change-", "attachment-", "default-", "ipv4-", "outside-"]
@@ -304,14 +323,16 @@ fn has_word(text: &str, value: &str) -> bool {
         || !value.is_empty() && words.any(|word| word.trim_end_matches(':') == value)
 }
 
-/// Whether the text surely means this value. A word or a number may be in it by chance, as with `--zone a`.
+/// Returns true if `text` definitely refers to `value`. A value that is just a word or a number
+/// usually does not count, because it may appear by chance, as with `--zone a`.
 fn is_cited(text: &str, value: &str) -> bool {
     let text = text.split(" such as ").next().unwrap_or(text);
     let is_common = value.chars().all(char::is_alphabetic) || value.chars().all(char::is_numeric);
     text.contains(&format!(" {value} does not exist")) || !is_common && has_word(text, value)
 }
 
-/// The API counts milliseconds, which nobody has typed.
+/// Rewrites a message about a field in milliseconds so that it shows durations as users type them,
+/// such as `3d`. For a timestamp field, the raw number is removed.
 fn in_durations(field: &str, reason: &str) -> String {
     let number = reason
         .split_once(' ')
@@ -331,7 +352,8 @@ fn in_durations(field: &str, reason: &str) -> String {
     format!("the duration {}", words.join(" "))
 }
 
-/// In quotes where a shell needs them.
+/// Formats an argument with its value as on the command line, with quotes if a shell would need
+/// them.
 fn shown((argument, value): &Given<'_>) -> String {
     let is_bare = |c: char| c.is_alphanumeric() || "-_./:=@,+%".contains(c);
     match !value.is_empty() && value.chars().all(is_bare) {
