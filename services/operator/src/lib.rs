@@ -3,9 +3,9 @@
 //!
 //! The operator also applies Berth's custom resources, can act as the cluster's certificate
 //! authority, and requests each node's certificate. It knows nothing of which addresses are free:
-//! it only reports the state of Kubernetes, and the servers make the decisions. Berth's other
-//! services do not call the Kubernetes API. `OVERVIEW.md` explains leader election and what is
-//! reported after a failure.
+//! it only reports the state of Kubernetes, and the servers make the decisions. The servers and
+//! agents never call the Kubernetes API themselves. `OVERVIEW.md` explains leader election and what
+//! is reported after a failure.
 
 // `println!` and `eprintln!` panic if their pipe is closed. Use `berth_conventions::output`
 // instead.

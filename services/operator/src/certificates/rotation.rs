@@ -16,8 +16,8 @@ use berth_conventions::input::length_of_time;
 use super::authority::Identity;
 use super::secrets::{Data, identity, keep, set};
 
-/// The annotation on the CAs' Secret that starts a rotation. Its value is the time to wait after
-/// each step, such as "10m".
+/// Set this on the Secret of Berth's certificate authorities to replace them. The value is the time
+/// to wait after each step of the rotation, such as "10m".
 pub const ANNOTATION: &str = "berth.io/rotate";
 /// The names of the two CAs in the Secret: one for client connections, and one for connections
 /// between servers.
