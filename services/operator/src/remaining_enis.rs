@@ -20,8 +20,8 @@ use crate::runner::{Runner, TaskError};
 use crate::subnets::NOTE;
 use crate::{Error, cluster};
 
-/// Set by the operator on the ConfigMap berth-cluster: whether Berth has ENIs, for the warning of
-/// `helm uninstall`.
+/// Set by the operator on the ConfigMap berth-cluster. It records whether Berth has any ENIs, so
+/// that `helm uninstall` can warn about them.
 const HAS_ENIS: &str = "berth.io/has-enis";
 /// How often the servers are asked whether ENIs exist. The interval is short because users
 /// uninstall right after running `berthctl cloud release`.

@@ -16,7 +16,8 @@ use crate::runner::Runner;
 
 /// The API version of Berth's custom resources, and also of Terway's PodNetworking.
 const VERSION: &str = "v1beta1";
-/// The finalizer that holds one of Berth's objects until the ledger has deleted what it declares.
+/// The finalizer on Berth's custom resources. It delays an object's deletion until the subnet,
+/// claim or other setting that it declares has been deleted from the ledger.
 const FINALIZER: &str = "berth.io/ledger";
 const FIELD_MANAGER: &str = "berth-operator";
 /// The number of objects to request per page of a list.
