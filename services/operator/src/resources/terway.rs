@@ -10,11 +10,12 @@ use serde_json::json;
 use super::{Context, GATHER, Kind, Resources};
 use crate::failure::Failure;
 
-/// The label of a copy of Terway's PodNetworking: the original's uid and generation. An object
-/// without it belongs to the user.
+/// A label on each PodNetworking that the operator has copied from Terway. It holds the original's
+/// uid and generation. The operator never overwrites an object that lacks it.
 const COPY_OF: &str = "berth.io/terway";
-/// The label of a copy of Terway's PodNetworking that has the uid of Terway's definition. Copies
-/// outlive Terway's removal, also if an empty definition comes back.
+/// A label on each PodNetworking that the operator has copied from Terway. It holds the uid of
+/// Terway's CRD, so that the copies survive Terway's removal even if an empty CRD is installed
+/// again.
 const DEFINITION: &str = "berth.io/terway-definition";
 
 /// Runs forever, keeping Berth's copies of Terway's PodNetworkings in sync with the originals.

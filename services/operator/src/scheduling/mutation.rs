@@ -12,10 +12,11 @@ use k8s_openapi::api::core::v1::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// The annotation that has what was added to the pod's node affinity.
+/// The pod annotation that records what Berth added to the pod's node affinity, so that this can be
+/// undone in a copy of the pod.
 const ADDED: &str = "scheduling.berth.io/affinity";
 pub(super) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// The label of a Node that names the pool which it joins. You set it; Berth never does.
+/// The Node label that names the Berth pool that the node joins. You set it; Berth never does.
 const POOL_LABEL: &str = "berth.io/pool";
 /// Terway's extended resources. They are removed from pods, because no node offers them without
 /// Terway.
