@@ -22,7 +22,8 @@ pub const CONFIG_MAP: &str = "berth-hosts";
 const KEY: &str = "hosts";
 /// The name that ends the trace collector's line in the hosts file.
 const COLLECTOR: &str = "berth-trace-collector";
-/// Set by the operator on the servers' pods: the version of the ConfigMap berth-hosts.
+/// Set by the operator on the servers' pods. It holds the version of the ConfigMap berth-hosts, so
+/// that the kubelet refreshes the mounted file as soon as the ConfigMap changes.
 const VERSION: &str = "berth.io/hosts-version";
 
 /// Keeps the ConfigMap `berth-hosts`, which maps the servers to their nodes' addresses, up to date.

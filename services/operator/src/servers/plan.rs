@@ -12,12 +12,13 @@ use super::volumes::{is_bound, selected_node};
 use super::votes::Layout;
 use super::{is_ready, node_of};
 
-/// Set by the operator on the servers' pods: `new` on the one that creates the cluster, and then
-/// `existing` on all. It also carries the order to rebuild.
+/// Set by the operator on the servers' pods. It is `new` on the pod that creates the cluster, and
+/// afterwards `existing` on all pods. During a rebuild, it carries the order to the server that
+/// rebuilds.
 const CLUSTER_STATE: &str = "berth.io/initial-cluster-state";
-/// A label that the operator sets on the servers' pods while fewer than three vote. With `true`,
-/// disruption budgets and the rollout's guard skip them. With `holds-vote`, a second budget refuses
-/// their eviction.
+/// A label that the operator sets on the servers' pods while there are fewer than three voters.
+/// With `true`, the disruption budgets and the rollout's admission policy skip the pod. With
+/// `holds-vote`, a second budget blocks its eviction.
 const NO_REDUNDANCY: &str = "berth.io/no-redundancy";
 /// The annotations that stop autoscalers from removing the node of the only voter, and with it the
 /// only copy of the data. Unlike a disruption budget, they still let an administrator drain the
