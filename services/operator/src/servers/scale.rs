@@ -16,11 +16,11 @@ use super::record::{Members, replicas_for};
 use super::snapshot::Snapshot;
 use crate::failure::{Failure, within};
 
-/// Set by the chart on its workloads: the value `replicas`. An admission policy refuses a number
-/// that would stop a member.
+/// Set by the chart on its workloads. It holds the Helm value `replicas`. An admission policy
+/// rejects a number that would stop a server that is a raft member.
 const REPLICAS: &str = "berth.io/replicas";
-/// Set by the chart on the servers' StatefulSet if Helm saw fewer than three nodes: the operator
-/// sets its size.
+/// Set by the chart on the servers' StatefulSet if Helm saw fewer than three nodes. The operator
+/// then scales the StatefulSet to match the nodes.
 const FOLLOWS_NODES: &str = "berth.io/follows-nodes";
 const OPERATOR: &str = "berth-operator";
 

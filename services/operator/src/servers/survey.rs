@@ -26,8 +26,9 @@ use crate::failure::{CONFLICT, FORBIDDEN, Failure, within};
 use crate::runner::{Runner, TaskError};
 use crate::{cluster, files};
 
-/// Set by the operator on the ConfigMap berth-hosts to ask the nodes for the servers' folders. It
-/// is also the label of the events that answer, and their annotation with the answer.
+/// Set by the operator on the ConfigMap berth-hosts to ask the nodes which folders with server data
+/// they have. The events with which the nodes answer have it as a label, and as an annotation that
+/// holds the answer.
 const SURVEY: &str = "berth.io/disk-survey";
 /// How long the nodes have to answer a request for their data folders.
 pub const OPEN_FOR: Duration = Duration::from_secs(20);

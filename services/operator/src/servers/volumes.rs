@@ -17,7 +17,7 @@ use super::apis::{Apis, delete};
 use super::record::{Members, Record};
 use crate::failure::{CONFLICT, Failure, within};
 
-/// The provisioner of the StorageClass whose volumes the operator makes on the nodes.
+/// The provisioner of the StorageClass whose volumes the operator creates as folders on the nodes.
 const PROVISIONER: &str = "berth.io/host-path";
 /// The PVC annotations in which Kubernetes names the responsible provisioner and the selected node.
 const MADE_BY: &str = "volume.kubernetes.io/storage-provisioner";

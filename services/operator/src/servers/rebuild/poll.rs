@@ -24,11 +24,11 @@ use crate::servers::hosts::CONFIG_MAP;
 use crate::servers::snapshot::Timers;
 use crate::{cluster, files};
 
-/// Set by the operator on the ConfigMap berth-hosts before a rebuild: the name of the event by
-/// which a node with a leader objects.
+/// Set by the operator on the ConfigMap berth-hosts before a rebuild. It names the event that a
+/// node creates to object to the rebuild, for example if its agent still reaches a leader.
 const POLL: &str = "berth.io/leader-poll";
-/// Set by the operator on the ConfigMap berth-hosts: when the members last moved, in ms since 1970.
-/// Nodes remember it, and so notice a restore of etcd.
+/// Set by the operator on the ConfigMap berth-hosts. It holds the time at which the servers last
+/// moved, in milliseconds since 1970. The nodes remember it, and so can detect a restore of etcd.
 const MOVED_AT: &str = "berth.io/members-moved-at";
 /// How long a poll waits for objections. Each node checks its agent several times in this period.
 /// It is also the interval between two polls.
