@@ -1,4 +1,5 @@
-//! What every pod needs: its links, routes and rules, and the nftables table `inet berth`.
+//! The kernel state that every pod needs: its interfaces, routes and routing rules, and the
+//! nftables table `inet berth`.
 
 pub mod detour;
 pub mod egress_nat;

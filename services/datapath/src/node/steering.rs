@@ -1,4 +1,5 @@
-//! Tells `steering` which packets are fast, and applies what it finds.
+//! Describes the node's fast-path traffic, so that the kernel's routes, routing rules and IPsec
+//! policies can be checked against it. It then applies the result of that check.
 
 use ipnet::IpNet;
 
@@ -13,18 +14,20 @@ use crate::{Address, Error, Mode, Source};
 
 #[derive(Debug, Default)]
 pub struct State {
-    /// What `found` was found for.
+    /// The traffic that the last check covered. `found` is the result of that check.
     traffic: FastTraffic,
     pub found: Steering,
 }
 
 impl Node {
-    /// A copy, so that reading large routing tables holds up no ADD.
+    /// Returns the traffic for which the node's routing must be checked. It is a copy, so that
+    /// large routing tables can be read without the node's lock and do not delay an ADD.
     pub fn fast_traffic(&self) -> FastTraffic {
         self.steering.traffic.clone()
     }
 
-    /// Takes the result of [`FastTraffic::steering`], unless the node has a newer one.
+    /// Applies the result of [`FastTraffic::steering`] for `traffic`. The result is discarded if
+    /// the node's traffic has changed in the meantime.
     pub fn set_steering(&mut self, traffic: &FastTraffic, found: Steering) -> Result<(), Error> {
         if self.steering.traffic != *traffic || self.steering.found == found {
             return Ok(());
@@ -39,7 +42,9 @@ impl Node {
         self.steering.found = found;
     }
 
-    /// Before the first pod of a subnet or of an ENI becomes fast. `device`: the overlay's.
+    /// Checks the node's routing again if the fast path has a new class of traffic. This must
+    /// happen before the first pod of a subnet or of an ENI uses the fast path. `device` is the
+    /// overlay's VXLAN device.
     pub(super) fn check_steering_of_new_traffic(&mut self, device: Option<Link>) {
         let mut traffic = FastTraffic::default();
         for one in self.attachments() {
@@ -130,7 +135,8 @@ impl Node {
         }
     }
 
-    /// Whether the uplink sees the packets between such pods only in VXLAN.
+    /// Returns true if traffic between pods in this mode crosses the uplink only inside VXLAN
+    /// packets.
     pub(super) fn is_always_tunnelled(&self, mode: Mode) -> bool {
         mode == Mode::Overlay
             && self

@@ -1,4 +1,5 @@
-//! What the node needs for whole subnets, whether or not it has pods in them.
+//! Plans the routes and sysctls that the node needs for whole pod subnets, whether or not it has
+//! pods in them.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +11,9 @@ use crate::pods::{plan, survey};
 use crate::{Error, Mode, Request, Uplink};
 
 impl Node {
-    /// Routes to other nodes' routed pods. Never for a network that the node has an address in: the route could take that network's
-    /// packets elsewhere.
+    /// Plans the routes to the subnets of routed pods on other nodes. A subnet that overlaps one of
+    /// the node's own networks gets no route, because that route could divert the network's
+    /// traffic.
     pub(super) fn plan_subnets(
         &mut self,
         kernel: &mut Kernel,
@@ -24,7 +26,8 @@ impl Node {
         let mut all = BTreeSet::from_iter(self.cluster.ranges.subnets());
         all.extend(&self.settings.pod_cidrs);
         if self.settings.api_service_ip.is_some() {
-            // A subnet of the chart's values gets its route only when the servers have accepted it.
+            // If the subnets come from Helm values, add a route only for those that the servers
+            // have accepted.
             let stored = self.cluster.networks.keys().copied();
             all = stored
                 .filter(|one| all.iter().any(|named| overlap(*named, *one)))
@@ -48,7 +51,8 @@ impl Node {
             };
             self.in_lan.insert((lan.name.clone(), subnet));
             if lan.index != uplink.link.index && self.cluster.outside.contains_key(&subnet) {
-                // Pods of the two links call each other by one link, and answer by the other.
+                // Use loose reverse-path filtering on both interfaces. Traffic between their pods
+                // arrives on one interface, while the replies leave through the other.
                 let strict = [lan.name.as_str(), uplink.name()]
                     .into_iter()
                     .filter(|link| is_strict(link));
@@ -59,8 +63,12 @@ impl Node {
         Ok(())
     }
 
-    /// Refuses the address of a node or router, and puts a routed pod on the link whose network holds its subnet. Returns whether the pod
-    /// may be in a network of the node: settings on its vSwitch show that this is meant.
+    /// Prepares a request whose subnet may be shared with a LAN. It rejects an address that belongs
+    /// to a node or a router, and makes a routed pod use the interface whose network contains its
+    /// subnet.
+    ///
+    /// Returns true if the pod's subnet is allowed to overlap a network of the node. That is the
+    /// case if its vSwitch has settings for outside hosts.
     pub(super) fn join_lan(&self, request: &mut Request) -> Result<bool, Error> {
         let subnets = Vec::from_iter(request.addresses.iter().map(|own| own.address.trunc()));
         let Some(outside) = subnets

@@ -1,4 +1,4 @@
-//! Keeps the pods' nftables table as the attachments need it.
+//! Keeps the nftables tables `inet berth` and `inet berth-sources` in sync with the node's pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,14 +21,16 @@ use crate::pods::{detour, eni_marks, netfilter, service_source};
 use crate::{Announce, Error, Mode, OwnSources, PodRanges, Request};
 
 impl Node {
-    /// Most pods change nothing, or one element of a map.
+    /// Writes the tables `inet berth` and `inet berth-sources`. For most pods this is cheap,
+    /// because adding one changes nothing, or only one element of a map.
     pub(super) fn write_table(&mut self) -> Result<(), Error> {
         let sources = self.write_source_check();
         self.write_pod_table().and(sources)
     }
 
     pub(super) fn write_source_check(&mut self) -> Result<(), Error> {
-        // Only the kernel's table knows the subnets of pods without a record.
+        // Leave the existing table alone if all running pods have lost their records. Their subnets
+        // are then known only from that table.
         if self.has_unrecorded
             && self.requests().next().is_none()
             && self
@@ -102,11 +104,13 @@ impl Node {
             let bridges = Bridges::among(uplinks);
             wanted.chains.push(reused::chain(veths, &bridges));
         }
-        // A pod without a record may need any of the rules.
+        // Leave the existing table alone if a pod has lost its record and no known pod needs the
+        // table. The unknown pod may depend on any of its rules.
         let must_stay = self.has_unrecorded && !requests.iter().any(|one| self.needs_table(one));
         let was_unknown = self.table.written().is_none();
         if !must_stay && !self.egress.is_unrecorded {
-            // Other chains replace the whole table, which also empties the records of translated connections.
+            // If the chains have changed, replace the whole table. That also empties the sets that
+            // record translated connections.
             if self.table.written().map(|known| &known.chains) != Some(&wanted.chains) {
                 self.table.forget();
             }
@@ -117,7 +121,12 @@ impl Node {
         Ok(())
     }
 
-    /// Running flows follow new settings and a repaired table. A new pod has none, and reading conntrack would delay its announcement.
+    /// Records which pods must keep their source address. After the settings have changed or the
+    /// table was repaired, it also deletes the conntrack entries of datagram flows that another
+    /// program has translated.
+    ///
+    /// This is skipped when only a pod was added. A new pod has no flows yet, and reading conntrack
+    /// would delay the announcement of its address.
     fn follow_own_sources(&mut self, current: OwnSources, was_unknown: bool) {
         let mut earlier = std::mem::replace(&mut self.own_sources, Arc::new(current));
         let applied = self.applied_outside.as_ref().map(|(settings, _)| settings);
@@ -132,17 +141,19 @@ impl Node {
         }
     }
 
-    /// As the table has them.
+    /// Returns the pods whose source address the nftables table currently preserves.
     pub fn own_sources(&self) -> Arc<OwnSources> {
         Arc::clone(&self.own_sources)
     }
 
-    /// The connections that may skip other programs' NAT. The caller adds the nodes.
+    /// Describes the connections that may skip other programs' NAT chains. The caller must add the
+    /// nodes' addresses.
     pub fn nat_bypass_scope(&self) -> Scope {
         let routes = self.requests().flat_map(|request| &request.routes);
         let via_node = routes.filter(|route| route.via_node).map(|route| route.to);
         let services = self.cluster.services.iter().map(IpNet::trunc);
-        // A single address is that of a node-local DNS cache.
+        // Leave out single addresses. Such a route is for a node-local DNS cache, and not for a
+        // Service CIDR.
         let services = services
             .chain(via_node)
             .filter(|cidr| cidr.prefix_len() < cidr.max_prefix_len());
@@ -165,12 +176,14 @@ impl Node {
         scope
     }
 
-    /// The pods that see this node's pods under their own addresses.
+    /// Returns the ranges of the pods that can reply to this node's pods directly, so that traffic
+    /// to them is not masqueraded.
     pub(super) fn peers(&self) -> PodRanges {
         let (cluster, named) = (&self.cluster, &self.settings.pod_cidrs);
         let mut peers = cluster.ranges.clone();
         if named.is_empty() && self.settings.overlay.is_none() {
-            // Other nodes route only their own pods' subnets.
+            // Without `--pod-cidr` or an overlay, keep only the subnets of this node's pods. Other
+            // nodes have routes only for the subnets of their own pods.
             let own = self.requests().flat_map(|one| &one.addresses);
             let own = BTreeSet::from_iter(own.map(|one| one.address.trunc()));
             peers.exclusive.retain(|subnet| own.contains(subnet));
@@ -178,7 +191,8 @@ impl Node {
                 .pods
                 .retain(|pod| own.iter().any(|subnet| subnet.contains(pod)));
         }
-        // Nobody has said that a later subnet behind a router has a route back.
+        // Leave out subnets that were added later and are behind a router, because they are not
+        // known to have a route back.
         peers
             .exclusive
             .retain(|subnet| !cluster.off_link.contains(subnet));
@@ -194,7 +208,9 @@ impl Node {
         peers
     }
 
-    /// After the table has changed, running flows follow: to other settings, and to a LAN's address that has become a pod's.
+    /// Applies a change of masquerading to running datagram flows, after the table has been
+    /// written. This is needed if the subnets' settings have changed, or if an address in a shared
+    /// LAN now belongs to a pod.
     fn follow_settings(&mut self, peers: PodRanges) {
         let current = &self.cluster.outside;
         let Some((earlier, known_pods)) = self
@@ -213,12 +229,13 @@ impl Node {
         let new = Masquerading::new(&requests, current, peers);
         if old.subnets != new.subnets || has_new_pods && !new.subnets.is_empty() {
             let pods = BTreeSet::from_iter(self.requests().flat_map(Request::ips));
-            // Reading a large conntrack table takes longer than an ADD may wait.
+            // Use a background thread, because reading a large conntrack table takes too long to do
+            // during a CNI ADD.
             std::thread::spawn(move || forget_old_sources(&pods, &old, &new));
         }
     }
 
-    /// Whether the pod cannot work without the table.
+    /// Returns true if the pod's network cannot work without the nftables table `inet berth`.
     pub(super) fn needs_table(&self, request: &Request) -> bool {
         netfilter::is_needed_by(request) || self.masquerades(request) || self.is_selected(request)
     }
@@ -228,7 +245,7 @@ impl Node {
         addresses.any(|own| masquerade::applies(request, own, &self.cluster.outside))
     }
 
-    /// The subnets of this node's pods that it masquerades.
+    /// Returns the subnets of the local pods whose outgoing traffic is masqueraded.
     pub fn masqueraded(&self) -> BTreeSet<IpNet> {
         let mut masqueraded = BTreeSet::new();
         for request in self.requests() {
@@ -240,7 +257,7 @@ impl Node {
         masqueraded
     }
 
-    /// Writes the table, also if another program has flushed it.
+    /// Writes the nftables tables, and restores them if another program has flushed them.
     pub(super) fn restore_table(&mut self) -> Result<(), Error> {
         self.table.verify();
         self.source_table.verify();
@@ -252,12 +269,14 @@ impl Node {
             self.requests()
                 .filter(|one| matches!(one.mode, Mode::Shared(_))),
         );
-        // A node in a pool has neither routed nor overlay pods.
+        // A node with pods on shared ENIs belongs to a pool, so it has no routed or overlay pods to
+        // consider.
         if !shared.is_empty() {
             return service_source::to_anywhere(&shared, &self.cluster.services);
         }
         let callers = Vec::from_iter(self.requests().filter(|one| self.keeps_source(one)));
-        // These also call a subnet under their own address that was added without `--pod-cidr`.
+        // Routed pods that are not masqueraded also keep their address towards the other subnets of
+        // their CNI network, even those that `--pod-cidr` does not list.
         let routed = callers
             .iter()
             .filter(|one| one.mode == Mode::Routed && !self.masquerades(one));
@@ -272,7 +291,9 @@ impl Node {
         service_source::to_pods(&callers, peers, &self.cluster.services)
     }
 
-    /// A node without Berth's pods needs the rules too while it may have another plugin's.
+    /// Adds the chains that preserve source addresses between pods. If Berth runs beside another
+    /// CNI plugin, they are needed even on a node without Berth pods, because that plugin may have
+    /// pods here.
     fn add_peer_sources(&self, table: &mut Table, peers: &PodRanges) {
         let beside = &self.settings.beside_cidrs;
         if beside.is_empty() && !self.requests().any(|one| self.keeps_source(one)) {
@@ -289,9 +310,12 @@ impl Node {
         sources.add_to(table);
     }
 
-    /// The rules turn connection tracking on, which plain routed pods can do without.
+    /// Returns true if the pod needs NAT rules that preserve its source address. Plain routed pods
+    /// do not get them, because the rules enable connection tracking, which those pods otherwise do
+    /// not need.
     fn keeps_source(&self, request: &Request) -> bool {
-        // Open connections need a NAT chain after masquerading is switched off, too.
+        // Keep the rules for any subnet that has settings, even if masquerading is off. Connections
+        // that were opened while it was on still need a NAT chain.
         let has_settings = request
             .addresses
             .iter()
@@ -301,12 +325,15 @@ impl Node {
                 && (request.masquerade || has_settings || self.settings.policy.is_some())
     }
 
-    /// IPVS makes the Services' addresses local, and a host port 443 must not take the calls to all Services with that port.
+    /// Returns the addresses on which host ports are open, or `None` for all local addresses. With
+    /// IPVS they must be listed explicitly. IPVS makes Service addresses local, so a host port 443
+    /// would otherwise capture every Service on that port.
     fn port_addresses(&self) -> Option<BTreeSet<IpAddr>> {
         self.ipvs_link.map(|_| self.own_addresses().collect())
     }
 
-    /// The node's addresses, without the Services' that IPVS adds.
+    /// Returns the node's addresses, without the Service addresses that kube-proxy adds in IPVS
+    /// mode.
     pub(super) fn own_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let all = self.addresses.iter();
         all.filter(|(link, _)| Some(*link) != self.ipvs_link)

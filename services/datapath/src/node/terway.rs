@@ -1,4 +1,5 @@
-//! Adopts the veths that Terway has made, and removes its rules and routes. Berth's own are in place first, so no packet is lost.
+//! Takes over the veths of running Terway pods, and removes Terway's routing rules and routes.
+//! Berth's own are installed first, so no packet is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,23 +11,28 @@ use crate::model::attachment::{Mac, Request, TERWAY_PREFIX};
 use crate::pods::survey;
 use crate::{Error, Uplink};
 
-/// The priorities of Terway's rules.
+/// The priority of Terway's routing rules for packets to a pod.
 const TO_POD: u32 = 512;
+/// The priority of Terway's routing rules for packets from a pod.
 const FROM_POD: u32 = 2048;
-/// An ENI's table is this plus its index.
+/// The base number of Terway's routing tables. An ENI's table is this number plus its interface
+/// index.
 pub(super) const TABLES: u32 = 1_000;
-/// On a trunk they strip and add the members' VLAN tags, which would keep all packets from Berth's VLAN links.
+/// The tc filters with which Terway strips and adds VLAN tags on a trunk ENI. They must be removed,
+/// or no packet would reach Berth's VLAN interfaces.
 const VLAN_FILTERS: [(Side, u16); 3] = [
     (Side::Ingress, 20_000),
     (Side::Egress, 50_001),
     (Side::Egress, 50_002),
 ];
 
-/// The name and MAC of each of Terway's veths, by the addresses that the node routes to it. Blocks.
+/// Maps each address that the node routes to a Terway veth to that veth's name and MAC address.
+/// This call blocks.
 pub fn terway_veths() -> Result<BTreeMap<IpAddr, (String, Mac)>, Error> {
     let mut kernel = Kernel::open()?;
     let links = kernel.links()?;
-    // An adopted one has only Berth's routes.
+    // Read Berth's routes as well as Terway's, because a veth that was already taken over has only
+    // Berth's.
     let items = [kernel.items()?, Kernel::open_as(Protocol::Terway)?.items()?];
     let veths = items.into_iter().flatten().filter_map(|item| match item {
         Item::Route {
@@ -45,7 +51,8 @@ pub fn terway_veths() -> Result<BTreeMap<IpAddr, (String, Mac)>, Error> {
     Ok(veths.collect())
 }
 
-/// Removes what Terway has left in the node's kernel, except what pods with these addresses need. Blocks.
+/// Removes Terway's routing rules, routes and tc filters from the node, except those needed by pods
+/// with the addresses in `kept`. This call blocks.
 pub fn remove_terways_rules(kept: &BTreeSet<IpAddr>) -> Result<(), Error> {
     let kernel = &mut Kernel::open_as(Protocol::Terway)?;
     let (items, mut used) = (kernel.items()?, BTreeSet::new());
@@ -76,7 +83,8 @@ pub fn remove_terways_rules(kept: &BTreeSet<IpAddr>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The pod's address and the table, if this is one of Terway's rules.
+/// If `item` is one of Terway's per-pod routing rules, returns the pod's address and the rule's
+/// table.
 fn pod_of(item: &Item) -> Option<(IpAddr, u32)> {
     let Item::Rule {
         priority,
@@ -95,7 +103,8 @@ fn pod_of(item: &Item) -> Option<(IpAddr, u32)> {
 }
 
 impl Node {
-    /// Takes over the running pod behind the request's `adopted_veth`. Unlike an ADD it undoes nothing after an error, and can be repeated.
+    /// Takes over a running Terway pod, whose veth is given in the request's `adopted_veth`. Unlike
+    /// an ADD, this does not roll back after an error. It can safely be retried.
     pub fn adopt(&mut self, mut request: Request) -> Result<(), Error> {
         let kernel = &mut Kernel::open()?;
         request.uplink.clone_from(&self.settings.uplink);
@@ -122,7 +131,8 @@ impl Node {
         request
             .ips()
             .try_for_each(|address| terway.remove_route(address, MAIN))?;
-        // Terway's IPv6 route had the place of Berth's.
+        // Add Berth's routes again. Terway's IPv6 route had the same key as Berth's, so Berth's
+        // could not be added earlier.
         let mut planned = self.planned.get(&request.owner).into_iter().flatten();
         planned.try_for_each(|item| kernel.add(item))
     }

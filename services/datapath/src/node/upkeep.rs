@@ -1,4 +1,5 @@
-//! Restores what another program removed, and removes what Berth left behind.
+//! The periodic repair of the node's data path. It restores what another program has removed, and
+//! removes what Berth no longer needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,35 +16,39 @@ use crate::pods::plan::{self, Items, NodeLinks};
 use crate::pods::survey;
 use crate::{Error, Outside, PodRanges};
 
-/// What the ledger has bound on this node, and whether each may send.
+/// The attachments to which the ledger has bound addresses on this node. The value is true if the
+/// attachment is allowed to send.
 pub type Held = BTreeMap<Owner, bool>;
 
-/// What the rest of the cluster means for this node's pods.
+/// The cluster-wide subnet information that affects this node's pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSubnets {
-    /// The overlay carries them.
+    /// The subnets that the overlay carries.
     pub overlay: Vec<IpNet>,
-    /// Packets to these pods are not masqueraded.
+    /// The address ranges of pods. Packets to them are not masqueraded.
     pub ranges: PodRanges,
-    /// Their pods are all behind a router, so they get no route on the uplink.
+    /// The subnets whose pods are all behind a router. They get no direct route on the uplink.
     pub off_link: BTreeSet<IpNet>,
-    /// Every subnet, with the CNI networks that have pods in it.
+    /// Maps every subnet to the CNI networks that have pods in it.
     pub networks: BTreeMap<IpNet, Vec<String>>,
-    /// Of the subnets that have such settings.
+    /// The settings for traffic with outside hosts, for each subnet that has any.
     pub outside: BTreeMap<IpNet, Outside>,
-    /// The Service CIDRs of today. A pod's request has those of its start.
+    /// The current Service CIDRs. A pod's request has only those that existed when the pod started.
     pub services: Vec<IpNet>,
 }
 
 impl Node {
-    /// It takes effect with the next ADD or upkeep.
+    /// Replaces the cluster's subnet information. The change reaches the kernel at the next ADD or
+    /// periodic repair.
     pub fn set_cluster(&mut self, cluster: ClusterSubnets) {
         self.applied_outside
             .get_or_insert_with(|| (cluster.outside.clone(), cluster.ranges.pods.clone()));
         self.cluster = cluster;
     }
 
-    /// One round. `held`: none while the servers have not said it; then nothing counts as an orphan.
+    /// Runs one round of the periodic repair. `held` lists the attachments that the ledger has on
+    /// this node. It is `None` until the servers have reported them, and nothing is removed as an
+    /// orphan until then.
     pub fn keep_up(&mut self, held: Option<&Held>) -> Result<(), Error> {
         let kernel = &mut Kernel::open()?;
         let links = self.plan_all(kernel)?;
@@ -62,7 +67,8 @@ impl Node {
             if has_left {
                 withdrawn.extend(items)
             } else if held.is_some() || !request.is_static {
-                // Before the servers have spoken, a static address may be one that an earlier run has withdrawn.
+                // Do not restore the routes of a static address until the servers confirm it. An
+                // earlier agent process may have withdrawn them on purpose.
                 wanted.extend(items)
             }
         }
@@ -72,7 +78,8 @@ impl Node {
         let left = left.map(|one| one.owner.clone()).collect();
         let were_withdrawn = std::mem::replace(&mut self.withdrawn, left);
         self.fast_path.is_confirmed = held.is_some();
-        // Before the links' settings, which it guards.
+        // Restore the nftables table before the interfaces' sysctls, because it blocks traffic that
+        // those sysctls would otherwise let in.
         let written = self.restore_table().and(self.keep_up_fast_path(kernel));
         let present = kernel.items()?;
         wanted.extend(self.old_rules_in_use(&present));
@@ -96,14 +103,16 @@ impl Node {
         written
     }
 
-    /// What an earlier release has given to pods that still run.
+    /// Returns the kernel objects that an earlier release created for pods that are still running,
+    /// and that must now be removed.
     fn unwanted(&self) -> impl Iterator<Item = Item> {
         self.attachments().filter_map(|one| {
             plan::unwanted_gateway(one, self.links.get(&one.request.owner)?.veth.as_ref()?)
         })
     }
 
-    /// Plans for the links that the node has now, and returns them.
+    /// Recomputes the desired kernel state of all attachments from the node's current interfaces,
+    /// and returns those interfaces.
     pub(super) fn plan_all(&mut self, kernel: &mut Kernel) -> Result<Arc<Vec<Link>>, Error> {
         let links = self.host.links()?;
         let (mut planned, mut found, mut uplinks) =
@@ -159,7 +168,8 @@ impl Node {
         Ok(links)
     }
 
-    /// Sandboxes that went without a DEL. A namespace that has only lost its path still has its veth.
+    /// Removes the attachments of sandboxes that disappeared without a CNI DEL. A sandbox counts as
+    /// gone only if its veth is gone too, because a namespace can lose its path and still exist.
     fn end_lost(&mut self, kernel: &mut Kernel, links: &[Link]) {
         let macs: BTreeSet<Mac> = links.iter().map(|link| link.mac).collect();
         let is_lost = |one: &&Attachment| {
@@ -179,8 +189,9 @@ impl Node {
         }
     }
 
-    /// Deletes Berth's links that neither a record nor the ledger knows. False if a pod runs whose record was lost: its rules cannot
-    /// be told from orphans.
+    /// Deletes Berth's veths that appear neither in a record nor in the ledger. Returns false if a
+    /// pod is running whose record was lost. That pod's routes and rules cannot be distinguished
+    /// from orphaned ones, so none may be removed.
     fn delete_orphans(&self, kernel: &mut Kernel, links: &[Link], held: &Held) -> bool {
         let recorded: BTreeSet<Mac> = self.attachments.keys().map(Owner::node_mac).collect();
         let is_recorded = |link: &Link| self.requests().any(|one| one.node_mac() == link.mac);
@@ -201,13 +212,15 @@ impl Node {
     }
 }
 
-/// A static address that may be on another node by now: this node must stop drawing its packets.
+/// Returns true if the pod's static address may have moved to another node. This node must then
+/// stop attracting the address's traffic.
 fn has_left(request: &Request, held: &Held) -> bool {
     request.is_static && held.get(&request.owner) != Some(&true)
 }
 
-/// The subnets of a routed pod, each with its uplink's name. Not the node's own network: no router sends that to a node, and a load
-/// balancer's address in it must stay tracked.
+/// Returns the subnets of a routed pod, each with the name of its uplink. Subnets that overlap the
+/// node's own networks are left out. No router forwards such a subnet to a node, and a load
+/// balancer's address in it must stay tracked by conntrack.
 pub(super) fn on_link(
     request: &Request,
     links: &NodeLinks,

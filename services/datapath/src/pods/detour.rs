@@ -1,15 +1,17 @@
-//! Keeps a pod's address on its connections to Services, where its own packets bypass the node.
+//! Preserves the source address of Service connections for pods whose packets normally bypass the
+//! node.
 //!
-//! The node translates a Service's address, but only the pod's ENI may send with the pod's address. With the node's address instead, the
-//! backend's policies and security groups could not tell who calls. So the node hands the translated packet back, and the pod masquerades
-//! it out of its ENI.
+//! The node translates the Service's address, but only the pod's own ENI may send packets with the
+//! pod's address. If the node masqueraded them, the backend's NetworkPolicies and security groups
+//! could not identify the client. So these connections take a *detour*: the node sends the
+//! translated packet back to the pod, and the pod masquerades it and sends it out through its ENI.
 //!
 //! ```text
 //! pod ─ P→Service ─► node ─ node→backend ─► pod ─ P→backend ─► ENI
 //! ```
 //!
-//! Policies need no detour to a backend on the same node, because the node's own table judges that call. Security groups do: only the VPC
-//! applies them.
+//! NetworkPolicies need no detour if the backend is on the same node, because the node's own table
+//! checks that connection. Security groups always need it, because only the VPC enforces them.
 
 use std::net::IpAddr;
 
@@ -19,16 +21,21 @@ use crate::model::attachment::SIDE_LINK;
 use crate::pods::netfilter::{DNAT, LOCAL, NEW, REPLY, SIDE_LINKS, SNAT};
 use crate::{Error, Request};
 
-/// A bit of the connection's mark. Open connections have it through an upgrade, so it cannot change.
+/// The conntrack mark bit of a connection that is routed back through its pod and out of the pod's
+/// ENI. The value must never change, because open connections keep their mark across an upgrade.
 const DETOUR: u32 = 0x40;
-/// Behind DNAT, and behind the chain that marks translated packets for the node's own ENI.
+/// The priority of the chain that selects connections to route back through their pod. It runs
+/// after DNAT, and after the chain that marks translated packets for the node's own ENI.
 const PRIORITY: i32 = -85;
-/// Linux gives a client no such port by default, and Kubernetes no node port.
+/// Masquerades a connection to a source port below 30000. By default, Linux uses none of these
+/// ports for clients, and Kubernetes uses none for NodePorts.
 const UNDER_EPHEMERAL_PORTS: Step = Step::MasqueradePorts(1_024, 29_999);
-/// The chain for calls to a pod of this node that has its own security groups.
+/// The name of the chain that handles Service connections to a local pod that has its own security
+/// groups.
 const NEIGHBOURS: &str = "services_neighbours";
 
-/// Matches the answer of a backend, on its way from the pod to the node.
+/// Matches a backend's reply on a Service connection that was routed back through its pod, as the
+/// pod passes that reply on to the node.
 pub fn is_answer() -> Vec<Step> {
     vec![
         Field::InputName.is_named(SIDE_LINKS),
@@ -37,7 +44,9 @@ pub fn is_answer() -> Vec<Step> {
     ]
 }
 
-/// The chains of the node's policy table, for the pods with these side links and addresses.
+/// Builds the chains for the node's policy table that route Service connections back through their
+/// pod, so that NetworkPolicies see the pod's address. `side_links` names the pods' veths to the
+/// node, and `pods` lists their addresses.
 pub fn for_policies(side_links: &[String], pods: &[IpAddr]) -> [Chain; 2] {
     let leaves_node = |link: &String| {
         vec![
@@ -50,13 +59,17 @@ pub fn for_policies(side_links: &[String], pods: &[IpAddr]) -> [Chain; 2] {
     let mut by_ipvs = vec![stays];
     by_ipvs.extend(pods.iter().copied().map(begin));
     let mut by_nat = Vec::from_iter(side_links.iter().map(|link| if_new(leaves_node(link))));
-    // An answer has the backend's source, so it must at least be for the pod that hands it in. Its mark skips a shared backend's rule.
+    // A reply carries the backend's address as its source, so the usual source check cannot apply.
+    // At least require that it is addressed to the pod that passed it in. The route lookup uses the
+    // packet's mark, which skips the routing rule of a backend on a shared ENI.
     let is_for_another = vec![Field::HasMarkedPathBack.is(&[0; 4]), Step::Drop];
     by_nat.push([is_answer(), is_for_another].concat().into());
     [on_node(PRIORITY, by_nat), behind_ipvs(by_ipvs)]
 }
 
-/// The chains of the node's own table. None unless a pod on a side link has its own security groups.
+/// Builds the chains for the table `inet berth` that route Service connections back through their
+/// pod, so that security groups apply to them. Returns no chains unless a pod with a direct
+/// interface to the VPC has its own security groups.
 pub fn for_groups(requests: &[&Request]) -> Vec<Chain> {
     let mut by_nat = Vec::new();
     let mut by_ipvs = Vec::new();
@@ -82,23 +95,28 @@ pub fn for_groups(requests: &[&Request]) -> Vec<Chain> {
         .iter()
         .filter(|one| one.can_detour && one.side_link().is_some());
     let neighbours = neighbours.flat_map(|one| one.ips()).map(begin);
-    // A call to a shared pod passes the node again. With its first port, IPVS would take the answer for one to translate back.
+    // Give the connection a different source port. A connection to a pod on a shared ENI passes
+    // through the node a second time. With the original port, IPVS would mistake the reply for one
+    // that it must translate back.
     let other_port = Rule::from([
         Field::ConnectionMark.has_any(DETOUR),
         Field::OutputName.is_named(SIDE_LINKS),
         UNDER_EPHEMERAL_PORTS,
     ]);
     vec![
-        // Behind the policies' chain, whose route lookup the mark would mislead. Rule 510 keeps these pods' answers from other pods.
+        // Run after the NetworkPolicy chain for such connections, because the mark set here would
+        // change that chain's route lookup. Routing rule 510 keeps these pods from passing replies
+        // to other pods.
         on_node(PRIORITY + 1, by_nat),
         behind_ipvs(by_ipvs),
         Chain::regular(NEIGHBOURS, neighbours.collect()),
-        // Before kube-proxy's masquerading.
+        // Priority 98 makes this chain run before kube-proxy's masquerading.
         Chain::nat("services_port", Hook::Postrouting, 98, vec![other_port]),
     ]
 }
 
-/// Only new connections take the detour, so none changes its way while it is open.
+/// Builds a rule that applies `steps` only to new DNAT connections. Existing connections are left
+/// alone, so that none changes its path while it is open.
 fn if_new(steps: Vec<Step>) -> Rule {
     let is_new_call = vec![
         Field::ConnectionState.has_any(NEW),
@@ -107,10 +125,12 @@ fn if_new(steps: Vec<Step>) -> Rule {
     [is_new_call, steps].concat().into()
 }
 
-/// These rules choose among the translated connections from side links.
+/// Builds the prerouting chain that marks packets to be routed back through their pod. The rules in
+/// `begins` select which of the pods' translated connections this applies to.
 fn on_node(priority: i32, begins: Vec<Rule>) -> Chain {
     let is_other = !Field::InputName.is_named(SIDE_LINKS);
-    // A connection of IPVS shows only by its masquerading.
+    // Test for SNAT as well as DNAT. IPVS does not set the DNAT status, so its connections can be
+    // recognised only by their masquerading.
     let is_untranslated = !Field::ConnectionStatus.has_any(DNAT | SNAT);
     let mut rules = Vec::from([is_other, is_untranslated].map(|is| Rule::from([is, Step::Accept])));
     rules.extend(begins);
@@ -119,7 +139,9 @@ fn on_node(priority: i32, begins: Vec<Rule>) -> Chain {
     Chain::filter("services", Hook::Prerouting, priority, rules)
 }
 
-/// These rules choose among the new connections that IPVS has translated. NAT routes them again right after it.
+/// Builds the output chain for new connections that IPVS has translated. The rules in `begins`
+/// select those to route back through their pod. The NAT hook runs right after this chain, and
+/// routes the marked packets again.
 fn behind_ipvs(begins: Vec<Rule>) -> Chain {
     let is_open = !Field::ConnectionState.has_any(NEW);
     let mut rules = vec![Rule::from([is_open, Step::Accept])];
@@ -127,7 +149,8 @@ fn behind_ipvs(begins: Vec<Rule>) -> Chain {
     Chain::filter("services_ipvs", Hook::Output, -105, rules)
 }
 
-/// Knows the pod by its address, because IPVS' packets have no input link.
+/// Builds the rule that marks a connection from `pod` to be routed back through that pod. It
+/// matches by source address, because packets from IPVS have no input interface.
 fn begin(pod: IpAddr) -> Rule {
     Rule::from([
         Step::family(pod.is_ipv6()),
@@ -137,7 +160,9 @@ fn begin(pod: IpAddr) -> Rule {
     ])
 }
 
-/// The pod forwards for its node. A confined one forwards nothing else; another may be a router by its own design.
+/// Builds the chains with which a pod forwards and masquerades the Service connections that the
+/// node sends back to it. If `is_confined` is true, the pod may forward nothing else. Other pods
+/// may legitimately act as routers.
 pub fn in_pod(is_confined: bool) -> Vec<Chain> {
     let from_node = || Field::InputName.is_named(SIDE_LINK);
     let forward = vec![
@@ -145,7 +170,8 @@ pub fn in_pod(is_confined: bool) -> Vec<Chain> {
         Rule::from([Field::ConnectionDirection.is(&[REPLY]), Step::Accept]),
         Rule::from([Step::Drop]),
     ];
-    // A translation that changes nothing keeps a mesh from redirecting the packet to its proxy.
+    // Translate the destination to itself, so that a service mesh's NAT rules cannot redirect the
+    // packet to its proxy.
     let untouched = [false, true].map(|is_ipv6| {
         let is_passing = !Field::DestinationType.is(&LOCAL.to_ne_bytes());
         let keep = Step::KeepDestination { is_ipv6 };
@@ -160,7 +186,8 @@ pub fn in_pod(is_confined: bool) -> Vec<Chain> {
     chains
 }
 
-/// In the calling thread's namespace, once that has the chains of [`in_pod`].
+/// Enables IP forwarding in the calling thread's network namespace, for the families of
+/// `addresses`. Install the chains from [`in_pod`] first.
 pub fn enable_forwarding(addresses: &[IpAddr]) -> Result<(), Error> {
     addresses.iter().try_for_each(|address| {
         let family = if address.is_ipv6() {

@@ -1,6 +1,9 @@
-//! Translates selected pods' calls to an egress claim's address, and drops those that would leave with another. Pure.
+//! Builds the source NAT for egress claims. Outgoing connections of selected pods are translated to
+//! the claim's address, and those that would leave with any other source are dropped. This module
+//! does no I/O.
 //!
-//! The chains are in the pods' table, so that no repair brings masquerading back without them.
+//! The chains are part of the table `inet berth`, so that a repair can never restore ordinary
+//! masquerading without them.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -13,16 +16,21 @@ use crate::pods::netfilter::{KEEP_SOURCE_PRIORITY, POD_LINKS, REPLY};
 use crate::pods::service_source::KUBE_PROXY_MARK;
 use crate::{DEVICE, EgressIp, PodRanges, Request};
 
-/// The chain that drops a selected pod's packets with another source.
+/// The name of the chain that drops a selected pod's outgoing packets if they do not have the
+/// egress claim's address as their source.
 pub const GUARD_CHAIN: &str = "egress_guard";
-/// The first NAT chain that translates decides, and a pod of an announced subnet would keep its own address.
+/// The priority of the NAT chain for egress claims. The first NAT chain that translates a
+/// connection wins, so this one must run before the chain that preserves the addresses of pods in
+/// announced subnets.
 const NAT_PRIORITY: i32 = KEEP_SOURCE_PRIORITY - 1;
-/// The guard runs behind all NAT, and before flows count a call.
+/// The priority of the guard chain. It runs after all NAT, and before the connection is counted in
+/// the flow records.
 const GUARD_PRIORITY: i32 = 200;
-/// The protocol numbers of ICMP and ICMPv6.
+/// The IP protocol numbers of ICMP and ICMPv6.
 pub const ICMP: [u8; 2] = [1, 58];
 
-/// The node's selected pods, and the destinations that are not outside.
+/// The egress claims with their selected local pods, and the destinations that are inside the
+/// cluster and therefore not translated.
 #[derive(Clone, Debug, Default)]
 pub struct EgressNat {
     claims: Vec<EgressIp>,
@@ -30,7 +38,7 @@ pub struct EgressNat {
     nodes: BTreeSet<IpAddr>,
 }
 
-/// The sets by which rules find one claim's calls in one family.
+/// The nftables sets that identify the connections of one egress claim in one IP family.
 pub struct Selection {
     is_ipv6: bool,
     pods: Set,
@@ -38,7 +46,8 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// None if the claim has no such calls on this node. `name` is unique in the table.
+    /// Builds the sets for a claim in one IP family. Returns `None` if no connection from this node
+    /// can match. `name` is the prefix of the sets' names, and must be unique in the table.
     pub fn of(claim: &EgressIp, name: &str, is_ipv6: bool) -> Option<Self> {
         let pods = Set::of_addresses(&format!("{name}_pods"), is_ipv6, claim.pods.keys());
         let destinations = (!claim.destinations.is_empty())
@@ -52,7 +61,8 @@ impl Selection {
         })
     }
 
-    /// A rule for the calls whose `source` field has a selected pod's address.
+    /// Builds a rule that applies `then` to the claim's connections. `source` is the field in which
+    /// to look for a selected pod's address.
     pub fn rule(&self, source: Field, then: &[Step]) -> Rule {
         let is_ipv6 = self.is_ipv6;
         let mut steps = vec![Step::family(is_ipv6), source.is_in(&self.pods.name)];
@@ -67,12 +77,13 @@ impl Selection {
     }
 }
 
-/// The stem of the names of one claim's chains and sets.
+/// Returns the name prefix for the chains and sets of one egress claim, given the claim's index in
+/// the list.
 pub fn stem(place: usize, is_ipv6: bool) -> String {
     format!("egress{place}_ipv{}", if is_ipv6 { 6 } else { 4 })
 }
 
-/// No router forwards these.
+/// Returns the link-local range of an IP family. Routers do not forward packets to these addresses.
 fn link_local(is_ipv6: bool) -> IpNet {
     if is_ipv6 {
         IpNet::new_assert(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0).into(), 10)
@@ -82,7 +93,9 @@ fn link_local(is_ipv6: bool) -> IpNet {
 }
 
 impl EgressNat {
-    /// An address that another sandbox has by now is left out, so its next holder inherits nothing.
+    /// Collects the claims' selected pods. An address that now belongs to a different sandbox is
+    /// left out, so that a new pod does not inherit the claim of the previous pod with that
+    /// address.
     pub(crate) fn new(
         claims: &[EgressIp],
         requests: &[&Request],
@@ -106,7 +119,8 @@ impl EgressNat {
         }
     }
 
-    /// Whether a tracked connection has another source than a new one would get. `former`: the addresses of earlier claims.
+    /// Returns true if a tracked connection has a different source address or port than a new
+    /// connection would get. `former` lists the addresses of claims that were in use earlier.
     pub(crate) fn is_outdated(&self, connection: &Translation, former: &[IpAddr]) -> bool {
         let to = connection.destination.ip();
         let seen_as = connection.seen_as;
@@ -124,7 +138,8 @@ impl EgressNat {
         }
     }
 
-    /// The table needs the sets of the peers. It gets nothing while no pod of this node is selected.
+    /// Adds the NAT chain and the guard chain to `table`, which must also contain the sets that
+    /// list the pod ranges. Adds nothing if no local pod is selected.
     pub(crate) fn add_to(&self, table: &mut Table) {
         let mut translations = Vec::new();
         let mut checks = Vec::new();
@@ -141,7 +156,9 @@ impl EgressNat {
                 table.chains.push(translation(claim, &name, is_ipv6));
                 if let Some(address) = claim.address(is_ipv6).map(IpNet::from) {
                     checks.push(selection.rule(original, &[Step::source(address), Step::Accept]));
-                    // Only the node's own probes have the address to begin with.
+                    // Drop any other packet that was translated to the claim's address. Packets
+                    // that had this source from the start are allowed, because only the node's own
+                    // probes do.
                     let is_translated = [
                         Step::family(is_ipv6),
                         Step::source(address),
@@ -151,7 +168,8 @@ impl EgressNat {
                         [&is_translated[..], &[Step::Count, Step::Drop]].concat(),
                     ));
                 }
-                // An invalid packet has no connection, and so no original source.
+                // Match by the current source as well, because an invalid packet has no conntrack
+                // entry and therefore no original source.
                 checks.extend(
                     [original, source]
                         .map(|field| selection.rule(field, &[Step::Count, Step::Drop])),
@@ -176,7 +194,8 @@ impl EgressNat {
         ]);
     }
 
-    /// Ends a chain for all but packets from this node's pods to outside hosts. IPVS leaves no input link.
+    /// Builds rules that end the chain for every packet except those from a local pod to an outside
+    /// host. Packets without an input interface are kept, because IPVS removes that information.
     fn skip_others(&self, table: &mut Table) -> Vec<Rule> {
         let mut rules = vec![
             Rule::from([Field::OutputName.is_named(DEVICE), Step::Accept]),
@@ -212,7 +231,9 @@ impl EgressNat {
     }
 }
 
-/// Only these protocols have something like a port, by which the answers find this node.
+/// Builds the chain that translates connections to the claim's address and this node's block of
+/// ports. It translates only TCP, UDP and ICMP, and drops the rest. Other protocols have no port or
+/// identifier by which their replies could be routed to this node.
 fn translation(claim: &EgressIp, name: &str, is_ipv6: bool) -> Chain {
     let mut rules = Vec::new();
     if let Some((address, ports)) = claim.address(is_ipv6).zip(claim.own_ports.as_ref()) {

@@ -1,7 +1,10 @@
-//! Lets a shared pod's packets find their ENI by one routing rule for each ENI. Pure.
+//! Marks the packets of pods on shared ENIs, so that one routing rule per ENI is enough to route
+//! them. This module does no I/O.
 //!
-//! The kernel tries rules one by one, so the rule that each pod has would make a full node slow. Those rules stay behind these, and route
-//! whatever has no ENI's mark: packets that another program has marked, and all packets after a flush of nftables.
+//! The kernel evaluates routing rules one by one, so using each pod's own rule would make a full
+//! node slow. The per-pod rules still exist, after the per-ENI rules. They route any packet without
+//! an ENI mark: packets that another program has marked, and all packets after nftables has been
+//! flushed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,24 +15,31 @@ use crate::kernel::nftables::{
 use crate::kernel::{Link, Mark};
 
 const MAP: &str = "enis";
-/// The ENI's index is above the bits that Tailscale, Cilium and Talos route by.
+/// The bit position of the ENI's interface index within the packet mark. It is above the bits that
+/// Tailscale, Cilium and Talos use for routing.
 const INDEX_SHIFT: u32 = 20;
-/// The lower bits of every such mark.
+/// The value of the lower bits in every ENI mark, which identifies the mark as Berth's.
 const TAG: u32 = 0x1000;
 
-/// It follows from the link's index, so it needs no record. It is never the tag alone, which another program may use.
+/// Returns the packet mark for the ENI with this interface index. It is computed from the index, so
+/// it does not have to be stored. It never equals `TAG` alone, because another program may use that
+/// value.
 pub fn mark(eni: u32) -> u32 {
     (eni.saturating_sub(1) % (u32::MAX >> INDEX_SHIFT) + 1) << INDEX_SHIFT | TAG
 }
 
-/// `links`: the names of input links, each with its ENI. `enis`: all that have a rule. `foreign`: what other programs' rules ask for.
+/// Adds the chains that mark packets with their ENI. `links` maps the name of each input interface
+/// to its ENI. `enis` lists all ENIs that have a routing rule. `foreign` lists the mark conditions
+/// in other programs' routing rules.
 pub fn add_to(table: &mut Table, links: &BTreeMap<&str, &Link>, enis: &[u32], foreign: &[Mark]) {
-    // Indexes that are 4,095 apart have the same mark.
+    // Do not use a mark that two ENIs would share. That happens if their interface indexes are
+    // 4,095 apart.
     let is_unique = |eni: u32| {
         enis.iter()
             .all(|other| *other == eni || mark(*other) != mark(eni))
     };
-    // Calico's rule for WireGuard reads one of the upper bits.
+    // Do not use a mark that would change the outcome of another program's routing rule. For
+    // example, Calico's rule for WireGuard tests one of the upper bits.
     let is_ignored = |eni: u32| {
         foreign
             .iter()
@@ -60,7 +70,8 @@ pub fn add_to(table: &mut Table, links: &BTreeMap<&str, &Link>, enis: &[u32], fo
     });
 }
 
-/// A packet has the mark only while it is routed, so no other program's chain sees it.
+/// Builds the chains that set the ENI mark just before routing and clear it right afterwards, so
+/// that other programs' chains never see it.
 fn hooks() -> [Chain; 3] {
     let set = Rule::from([
         Field::Mark.is(&[0; 4]),

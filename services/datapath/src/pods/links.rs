@@ -1,4 +1,4 @@
-//! Makes the links of an attachment, configures the pod's side, and takes them away again.
+//! Creates a pod's interfaces, configures them inside the pod, and removes them again.
 
 use rustix::io::Errno;
 
@@ -8,19 +8,22 @@ use crate::model::attachment::{Attachment, LinkState, Mode};
 use crate::model::error::During;
 use crate::pods::plan::{self, Items};
 
-/// The link group of the veths of the overlay's pods.
+/// The link group of the veths of overlay pods. nftables rules match this number instead of the
+/// veths' names.
 pub const POD_GROUP: u32 = 98;
 
 impl Attachment {
-    /// None = it is no longer at its path.
+    /// Opens the pod's network namespace. Returns `None` if that namespace is no longer at the
+    /// recorded path.
     pub(crate) fn namespace(&self) -> Option<Namespace> {
         Namespace::at(&self.request.netns)
             .ok()
             .filter(|found| found.inode == self.netns_inode)
     }
 
-    /// A process keeps it alive without its path, and with it a link that has the pod's address. While the side link exists, no other
-    /// namespace has its inode.
+    /// Finds the pod's network namespace if it has lost its path but a process keeps it alive. It
+    /// would still hold an interface with the pod's address. Matching by inode is safe while the
+    /// pod's veth exists, because the inode cannot have been reused.
     fn leaked_namespace(&self, node: &mut Kernel) -> Option<Namespace> {
         self.request.mode.direct()?;
         node.link(&self.request.veth()?.node_name).ok()??;
@@ -30,7 +33,8 @@ impl Attachment {
         all.find(|found| found.inode == self.netns_inode)
     }
 
-    /// A name that is free on the node and in the pod.
+    /// Returns a temporary name for an interface that is being moved into or out of the pod. The
+    /// name is unused both on the node and in the pod.
     fn passing_name(&self) -> String {
         self.request.owner.node_mac().name("bmove")
     }
@@ -84,14 +88,16 @@ pub fn configure(pod: &mut Kernel, attachment: &Attachment) -> Result<(), Error>
     name_interface(pod, attachment)?;
     let items = wanted(pod, attachment)?;
     items.iter().try_for_each(|item| pod.add(item))?;
-    // A veth's end that comes up second can send at once, although older kernels may say so only a second later.
+    // Do not wait for the veth to be reported as up. The end that comes up second can send
+    // immediately, although older kernels may report that only a second later.
     let has_only_veth = attachment.request.mode.direct().is_none();
     let may_be_late = |item: &&Item| !(has_only_veth && matches!(item, Item::Up { .. }));
     pod.wait_until_active(items.iter().filter(may_be_late));
     Ok(())
 }
 
-/// What the pod should have on the links that it has now.
+/// Returns the addresses, routes and other settings that the pod should have, for the interfaces
+/// that it has now.
 pub fn wanted(pod: &mut Kernel, attachment: &Attachment) -> Result<Items, Error> {
     let mut find = |name: &str| {
         pod.link(name)?
@@ -106,7 +112,8 @@ pub fn wanted(pod: &mut Kernel, attachment: &Attachment) -> Result<Items, Error>
     Ok(plan::in_pod(attachment, &own, veth.as_ref()))
 }
 
-/// CHECK: what the pod needs and lacks. Later plugins may have moved its routes to another table, or replaced its default route.
+/// Returns what is missing from the pod's network setup, for CNI CHECK. It tolerates routes that a
+/// later plugin has moved to another table, and a default route that such a plugin has replaced.
 pub fn lacking(pod: &mut Kernel, attachment: &Attachment) -> Result<Vec<Item>, Error> {
     let (present, has_default) = (pod.items()?, pod.has_default_routes());
     let destination = |item: &Item| match *item {
@@ -133,7 +140,8 @@ pub fn lacking(pod: &mut Kernel, attachment: &Attachment) -> Result<Vec<Item>, E
         .collect())
 }
 
-/// Works on whatever is left of it.
+/// Removes whatever remains of an attachment's interfaces. An exclusive ENI is moved back to the
+/// node.
 pub fn unmake(node: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
     if let Some(pod) = attachment
         .namespace()
@@ -153,7 +161,8 @@ pub fn unmake(node: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
 
 fn leave(pod: &mut Kernel, attachment: &Attachment, home: &Namespace) -> Result<(), Error> {
     let request = &attachment.request;
-    // Rules do not go with their link.
+    // Remove the pod's routing rules explicitly, because the kernel does not delete them together
+    // with their interface.
     let items = wanted(pod, attachment).unwrap_or_default();
     items
         .iter()
@@ -163,7 +172,8 @@ fn leave(pod: &mut Kernel, attachment: &Attachment, home: &Namespace) -> Result<
     let is_named = |link: &Link| [&passing, &request.interface()].contains(&&link.name);
     let is_it = |link: &Link| match request.mode {
         Mode::Routed | Mode::Overlay | Mode::Shared(_) => false,
-        // All ipvlan and VLAN links of one ENI have its MAC.
+        // Identify these interfaces by name, because all ipvlan and VLAN interfaces on an ENI share
+        // its MAC address.
         Mode::Ipvlan(_) => link.is_stacked && is_named(link),
         Mode::Exclusive(mac) => link.is_eni(mac),
         Mode::Trunk { member, .. } => link.mac == member || link.is_stacked && is_named(link),
@@ -175,9 +185,9 @@ fn leave(pod: &mut Kernel, attachment: &Attachment, home: &Namespace) -> Result<
     }
 }
 
-/// Gives an ENI that is back on the node its old name and state.
+/// Restores the original name, MTU and state of an ENI that has returned to the node.
 pub fn restore(node: &mut Kernel, eni: &Link, before: &LinkState) -> Result<(), Error> {
-    // The kernel gives a free name to the next ENI that is attached. Then this one gets the next free one.
+    // If another ENI has taken the old name in the meantime, use the next free `ethN` instead.
     let is_taken = node
         .link(&before.name)?
         .is_some_and(|other| other.index != eni.index);
@@ -190,12 +200,14 @@ pub fn restore(node: &mut Kernel, eni: &Link, before: &LinkState) -> Result<(), 
     node.set_up(eni.index, before.is_up)
 }
 
-/// In the pod. A link that was moved there has a passing name at first.
+/// Gives the pod's interface its final name, if it still has the temporary name under which it
+/// entered the namespace. `pod` must be a socket in the pod's namespace.
 pub fn name_interface(pod: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
     let Some(link) = pod.link(&attachment.passing_name())? else {
         return Ok(());
     };
-    // A VLAN comes up with its trunk, and before Linux 6.2 only a link that is down can be renamed.
+    // Set the interface down first. A VLAN interface comes up together with its trunk, and before
+    // Linux 6.2 only an interface that is down can be renamed.
     if link.is_up {
         pod.set_up(link.index, false)?;
     }

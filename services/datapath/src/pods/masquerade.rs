@@ -1,4 +1,5 @@
-//! Which of the pods' connections get the node's address. Pure.
+//! Decides which of the pods' connections are masqueraded to the node's address. This module does
+//! no I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,13 +14,15 @@ const CHAIN: &str = "to_outside";
 
 #[derive(Clone, Debug, Default)]
 pub struct Masquerading {
-    /// The masqueraded subnets of the node's pods, each with its exempt destinations.
+    /// Maps each masqueraded subnet of the local pods to the destinations that are exempt from
+    /// masquerading.
     pub subnets: BTreeMap<IpNet, Vec<IpNet>>,
-    /// Pods see each other's own addresses.
+    /// The ranges that contain pods. Connections between pods are never masqueraded.
     peers: PodRanges,
 }
 
-/// `outside`: the subnets' settings.
+/// Returns true if the pod's connections from `address` to outside hosts are masqueraded. `outside`
+/// holds the subnets' settings, which override the pod's CNI configuration.
 pub fn applies(request: &Request, address: &Address, outside: &BTreeMap<IpNet, Outside>) -> bool {
     match outside.get(&address.address.trunc()) {
         Some(settings) if matches!(request.mode, Mode::Routed | Mode::Overlay) => {
@@ -43,7 +46,8 @@ impl Masquerading {
                 .filter(|own| applies(request, own, outside))
             {
                 let subnet = own.address.trunc();
-                // `ipMasq` alone spares all of a routed pod's subnet, whose hosts reach the pod by proxy ARP.
+                // If masquerading is enabled only by `ipMasq`, exempt a routed pod's whole subnet.
+                // The other hosts in that subnet reach the pod directly through proxy ARP.
                 let is_spared = request.mode == Mode::Routed && peers.is_shared(subnet.addr());
                 subnets
                     .entry(subnet)
@@ -57,7 +61,8 @@ impl Masquerading {
         Self { subnets, peers }
     }
 
-    /// Whether a new connection from this pod is masqueraded, unless it takes the tunnel.
+    /// Returns true if a new connection from `pod` to `to` is masqueraded, assuming that it does
+    /// not go through the tunnel.
     pub fn hides(&self, pod: IpAddr, to: IpAddr) -> bool {
         let mut subnets = self.subnets.iter();
         !self.peers.is_pod(to)
@@ -66,13 +71,15 @@ impl Masquerading {
             })
     }
 
-    /// For a NAT chain at the hook `postrouting`. They lead to [`Self::chain`].
+    /// Builds the rules that jump to [`Self::chain`] for packets from masqueraded pods. They belong
+    /// in a NAT chain at the `postrouting` hook.
     pub fn jumps(&self, pod_links: &str) -> Vec<Rule> {
         let jump = |subnet: &IpNet| {
             let is_ipv6 = subnet.addr().is_ipv6();
             let mut steps = self.peers.matches_in(*subnet, Field::Source { is_ipv6 });
             steps.extend([
-                // Guests, other plugins' pods and the node itself may have addresses in the subnet too.
+                // Also require a pod's veth as the input interface. Virtual machines, other
+                // plugins' pods and the node itself may have addresses in the same subnet.
                 Field::InputName.is_named(pod_links),
                 !Field::OutputName.is_named(DEVICE),
                 Step::Jump(CHAIN.into()),
@@ -82,7 +89,8 @@ impl Masquerading {
         self.subnets.keys().map(jump).collect()
     }
 
-    /// One rule for each exception, because the kernel limits a rule's length.
+    /// Builds the chain that masquerades all connections except the exempt ones. Each exemption is
+    /// a separate rule, because the kernel limits the length of a rule.
     pub fn chain(&self) -> Chain {
         let mut rules = Vec::new();
         if self.subnets.is_empty() {

@@ -1,4 +1,5 @@
-//! The nftables table of the node's pods: masquerading, host ports, and marks that keep translated connections on a way that works. Pure.
+//! Builds the nftables table `inet berth`. It handles masquerading and host ports, and marks
+//! translated connections so that they take a path that works. This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -12,38 +13,43 @@ use crate::model::attachment::{HostPort, Mode, Request};
 use crate::pods::masquerade::Masquerading;
 use crate::pods::plan::is_like;
 
-/// The chain that has one rule for each host port and address of a pod.
+/// The name of the chain that holds the DNAT rules for host ports, with one rule for each port and
+/// pod address.
 pub const HOST_PORTS: &str = "host_ports";
 pub const POD_LINKS: &str = "berth*";
 pub const SIDE_LINKS: &str = "bside*";
 pub const TERWAY_LINKS: &str = "cali*";
-/// The first NAT chain that translates decides. The kernel allows only -199 before this, which is left for the administrator's exceptions.
+/// The priority of the NAT chains that preserve a pod's source address. The first NAT chain that
+/// translates a connection wins, so they run very early. The only lower priority that the kernel
+/// allows is -199, which is left for the administrator's own exceptions.
 pub const KEEP_SOURCE_PRIORITY: i32 = -198;
-/// Bits of a connection's status.
+/// The conntrack status bits for source NAT and destination NAT.
 pub const SNAT: u32 = 0x10;
 pub const DNAT: u32 = 0x20;
-/// Bits of a connection's state.
+/// The conntrack state bits, as used by `ct state`.
 pub const INVALID: u32 = 1;
 pub const ESTABLISHED: u32 = 2;
 pub const NEW: u32 = 8;
 pub const UNTRACKED: u32 = 64;
-/// A packet's direction in its connection.
+/// The conntrack direction value of a reply packet.
 pub const REPLY: u8 = 1;
-/// kube-proxy (0x4000) and portmap (0x2000) mark the first packet of a connection that they will masquerade.
+/// The mark bits that kube-proxy (0x4000) and the `portmap` plugin (0x2000) set on the first packet
+/// of a connection that they will masquerade.
 const TO_BE_MASQUERADED: u32 = 0x6000;
-/// RTN_LOCAL
+/// The kernel's address type `RTN_LOCAL`.
 pub const LOCAL: u32 = 2;
 const LOOPBACK: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8));
 
-/// Subnets of routed pods, each with the name of its uplink.
+/// The subnets of routed pods, each paired with the name of the interface on which it is reached.
 pub type OnLink = BTreeSet<(String, IpNet)>;
 
 pub fn id() -> TableId {
     TableId::new(Family::Inet, "berth")
 }
 
-/// Without chains if these pods need none.
-/// `port_addresses`: those that have host ports, beside the loopback; none = all local ones.
+/// Builds the table `inet berth` for these pods. It has no chains if the pods need none.
+/// `port_addresses` lists the node addresses on which host ports are open, in addition to the
+/// loopback. `None` means all local addresses.
 pub fn table(
     requests: &[&Request],
     masquerading: &Masquerading,
@@ -61,7 +67,8 @@ pub fn table(
         to_ports = to_host_ports(port_addresses);
     }
     if requests.iter().any(|one| one.mode.direct().is_some()) {
-        // Else the answer would bypass the node, and nobody would translate it back.
+        // Masquerade translated connections to and from pods that have a direct interface to the
+        // VPC. Otherwise the replies would bypass the node, and would not be translated back.
         for is_translated in [
             Field::ConnectionStatus.has_any(DNAT),
             Field::Mark.has_any(MARK),
@@ -74,7 +81,9 @@ pub fn table(
                 ])
             }));
         }
-        // IPVS sets no status. Its packets are those that pass the output hook with a foreign source.
+        // Mark the connections that IPVS has translated, because IPVS does not set the DNAT status.
+        // They can be recognised as packets that pass the output hook with a source that is not the
+        // node's.
         ipvs.push(Rule::from([
             Field::ConnectionState.has_any(NEW),
             !Field::SourceType.is(&LOCAL.to_ne_bytes()),
@@ -84,9 +93,10 @@ pub fn table(
     let mut chains = vec![
         Chain::filter("raw", Hook::Prerouting, -300, raw),
         Chain::filter("by_node", Hook::Prerouting, -90, marks(requests)),
-        // Behind NAT, which routes these packets again, so the mark does not change their way.
+        // Run after NAT, which routes these packets again, so that the mark does not change their
+        // route.
         Chain::filter("ipvs", Hook::Output, -90, ipvs),
-        // Behind kube-proxy's Services.
+        // Priority -99 makes host ports apply after kube-proxy's Services.
         Chain::nat("arriving", Hook::Prerouting, -99, to_ports.clone()),
         Chain::nat("own", Hook::Output, -99, to_ports),
         Chain::nat("source", Hook::Postrouting, 110, source),
@@ -98,13 +108,15 @@ pub fn table(
     Table { id, sets, chains }
 }
 
-/// The node has not seen the other packets of a young fast flow, so kube-proxy would drop this one as INVALID.
+/// Builds the chain that disables conntrack for fast-path packets that pass through the network
+/// stack. Conntrack has not seen the earlier packets of a new fast-path flow, so kube-proxy would
+/// drop them as INVALID.
 pub fn fast_flows() -> Chain {
     let rule = Rule::from([Field::Mark.has_any(FAST_MARK), Step::NoTrack]);
     Chain::filter("fast_flows", Hook::Prerouting, -300, vec![rule])
 }
 
-/// Whether the pod cannot work without the table.
+/// Returns true if the pod's network cannot work without the table `inet berth`.
 pub fn is_needed_by(request: &Request) -> bool {
     request.masquerade
         || !table(
@@ -118,7 +130,8 @@ pub fn is_needed_by(request: &Request) -> bool {
         .is_empty()
 }
 
-/// A firewall for the guests on a bridge needs their connections tracked.
+/// Prepends rules that make bridged frames skip `rules`. A firewall for the virtual machines on a
+/// bridge needs their connections to stay tracked.
 fn if_routed(bridges: &Bridges, rules: Vec<Rule>) -> Vec<Rule> {
     if rules.is_empty() {
         return rules;
@@ -126,7 +139,9 @@ fn if_routed(bridges: &Bridges, rules: Vec<Rule>) -> Vec<Rule> {
     bridges.skip().chain(rules).collect()
 }
 
-/// A router may send all pods' packets to one node. That node never sees the answers, so kube-proxy would drop the rest as INVALID.
+/// Builds the rule that disables conntrack for packets that this node only forwards to other nodes'
+/// pods. A router may send all pod traffic to one node. That node never sees the replies, so
+/// kube-proxy would drop the later packets as INVALID.
 fn transit((uplink, subnet): &(String, IpNet)) -> Rule {
     Rule::from([
         Field::InputName.is_named(uplink),
@@ -137,8 +152,10 @@ fn transit((uplink, subnet): &(String, IpNet)) -> Rule {
     ])
 }
 
-/// The same for subnets in the node's own network, where a load balancer's address must stay tracked. Behind conntrack, `notrack` affects
-/// only invalid packets.
+/// Builds the chain that keeps forwarded packets for other nodes' pods from being dropped as
+/// INVALID, for subnets inside the node's own network. A load balancer's address in such a subnet
+/// must stay tracked. So the chain runs after conntrack, where `notrack` affects only invalid
+/// packets.
 pub fn lan_transit(subnets: &OnLink, bridges: &Bridges) -> Option<Chain> {
     let rule = |(link, subnet): &(String, IpNet)| {
         Rule::from([
@@ -153,7 +170,8 @@ pub fn lan_transit(subnets: &OnLink, bridges: &Bridges) -> Option<Chain> {
     (!rules.is_empty()).then(|| Chain::filter("lan_transit", Hook::Forward, -200, rules))
 }
 
-/// These packets will leave with the node's address, which only the node's own ENI may send. The chain runs behind DNAT.
+/// Builds the rules that mark packets that NAT will give the node's address. Only the node's own
+/// ENI may send such packets, so they must skip the pods' routing rules. The chain runs after DNAT.
 fn marks(requests: &[&Request]) -> Vec<Rule> {
     if !requests
         .iter()
@@ -164,7 +182,8 @@ fn marks(requests: &[&Request]) -> Vec<Rule> {
     let mark = |condition| Rule::from([condition, Step::AddMark(MARK)]);
     let links = veth_names(requests.iter().copied());
     let from_pod = links.iter().map(|links| Field::InputName.is_named(links));
-    // First, because IPVS has not translated the packet yet.
+    // Check for kube-proxy's masquerade mark first. With IPVS the packet has not been translated
+    // yet, so the status checks below would miss it.
     let early = from_pod.clone().map(|from_pod| {
         Rule::from([
             Field::Mark.has_any(TO_BE_MASQUERADED),
@@ -183,7 +202,8 @@ fn marks(requests: &[&Request]) -> Vec<Rule> {
     early.chain(translated).collect()
 }
 
-/// Patterns for the veths that carry all packets of these pods. Calico has Terway's names, so those count only where one is adopted.
+/// Returns name patterns that match the main veths of these pods. Terway's pattern is included only
+/// if a pod was taken over from Terway, because Calico uses the same names.
 pub fn veth_names<'a>(mut requests: impl Iterator<Item = &'a Request>) -> &'static [&'static str] {
     match requests.any(|one| one.adopted_veth.is_some()) {
         true => &[POD_LINKS, TERWAY_LINKS],
@@ -208,7 +228,8 @@ fn to_host_ports(addresses: Option<&BTreeSet<IpAddr>>) -> Vec<Rule> {
     .collect()
 }
 
-/// The newest sandbox first, because an older one with the same port is on its way out.
+/// Builds the DNAT rules for host ports. The newest sandbox comes first, because an older one with
+/// the same port is being shut down.
 fn host_ports(requests: &[&Request]) -> Vec<Rule> {
     let mut requests = requests.to_vec();
     requests.sort_by_key(|one| std::cmp::Reverse(one.invoked_at_ms));
@@ -227,7 +248,7 @@ fn host_port(port: &HostPort, pod: SocketAddr) -> Rule {
     let mut steps = vec![Step::family(pod.is_ipv6())];
     match port.host_address.filter(|host| !host.is_unspecified()) {
         Some(host) => steps.push(Step::destination(host.into())),
-        // IPv6 cannot route a packet from ::1 to another link.
+        // Exclude `::1`, because IPv6 cannot route a packet from that address to another interface.
         None if pod.is_ipv6() => {
             steps.push(!Step::destination(IpNet::V6(Ipv6Addr::LOCALHOST.into())))
         }
@@ -241,7 +262,8 @@ fn host_port(port: &HostPort, pod: SocketAddr) -> Rule {
     steps.into()
 }
 
-/// A pod cannot answer its own address through the node, nor 127.0.0.1.
+/// Builds the rules that masquerade host port connections from the pod itself or from 127.0.0.1.
+/// The pod could not send its replies to those addresses back through the node.
 fn hairpins(requests: &[&Request]) -> Vec<Rule> {
     let pods = requests.iter().filter(|one| !one.host_ports.is_empty());
     let rules = pods.flat_map(|one| one.ips()).flat_map(|pod| {
@@ -259,7 +281,9 @@ fn hairpins(requests: &[&Request]) -> Vec<Rule> {
     rules.collect()
 }
 
-/// A host port on 127.0.0.1 needs `route_localnet` on the pod's link, which would also let the pod reach the node's loopback.
+/// Builds the rules that drop packets from pods with a loopback source or destination. A host port
+/// on 127.0.0.1 needs `route_localnet` on the pod's veth, which would otherwise let the pod reach
+/// the node's loopback addresses.
 fn loopback_guards() -> impl Iterator<Item = Rule> {
     [POD_LINKS, SIDE_LINKS].into_iter().flat_map(|links| {
         [Step::source, Step::destination].map(|side| {

@@ -1,7 +1,10 @@
-//! Keeps the source address between Berth's pods, and between them and another plugin's pods. Pure.
+//! Preserves the source address between Berth's pods, and between them and the pods of another CNI
+//! plugin. This module does no I/O.
 //!
-//! Each network masquerades towards ranges that it does not know, and a removed plugin's rules stay until a reboot. Policies would then
-//! judge the caller's node. These chains translate the source to itself, which ends all later NAT chains.
+//! Each plugin masquerades traffic to ranges that it does not know, and the rules of a removed
+//! plugin stay until a reboot. NetworkPolicies would then see the client's node instead of the
+//! client. To prevent that, these chains translate the source to itself, which makes the kernel
+//! skip all later NAT chains.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,23 +17,26 @@ use crate::pods::netfilter::{DNAT, KEEP_SOURCE_PRIORITY, LOCAL, POD_LINKS, SIDE_
 use crate::pods::service_source::KUBE_PROXY_MARK;
 use crate::{PodRanges, Request};
 
-/// The sets of the node's addresses, for IPv4 and for IPv6.
+/// The names of the IPv4 and IPv6 sets that hold the node's addresses.
 const NODE: [&str; 2] = ["node4", "node6"];
-/// The sets of each local pod's link and address, because nftables cannot compare a packet's source with its destination.
+/// The names of the IPv4 and IPv6 sets that pair each local pod's veth with its address. They
+/// detect hairpin connections, because nftables cannot compare a packet's source with its
+/// destination.
 const HAIRPINS: [&str; 2] = ["hairpins4", "hairpins6"];
 const FROM_POD: &str = "from_pod";
 const FROM_BESIDE: &str = "from_beside";
 const BETWEEN_PODS: &str = "between_pods";
 const KEEP: &str = "keep_source";
 
-/// The pods that see each other's addresses.
+/// The pods between which source addresses are preserved.
 pub struct PeerSources<'a> {
-    /// Berth's pods. The table needs their sets.
+    /// The ranges of Berth's pods. The table must also contain their sets.
     pub pods: PodRanges,
-    /// The other plugin's ranges.
+    /// The pod ranges of the other CNI plugin.
     pub beside: &'a [IpNet],
     pub local_pods: &'a [&'a Request],
-    /// A pod runs whose record was lost, so any call between local pods may be a hairpin.
+    /// True if a pod is running whose record was lost. Any connection between local pods may then
+    /// be a hairpin, which must still be masqueraded.
     pub has_unrecorded: bool,
     pub node_addresses: Vec<IpAddr>,
 }
@@ -62,7 +68,9 @@ impl PeerSources<'_> {
             Chain::regular(KEEP, self.keep()),
         ]);
         if !self.beside.is_empty() {
-            // The node has addresses in the other range too, but policies know it only by those of its Node.
+            // Do not preserve the source of the node's own packets. The node also has addresses in
+            // the other plugin's range, but NetworkPolicies recognise it only by the addresses in
+            // its Node object.
             let is_node = Field::SourceType.is(&LOCAL.to_ne_bytes());
             let mut rules = vec![Rule::from([is_node, Step::Accept])];
             rules.extend(self.if_pod(destination, KEEP));
@@ -72,7 +80,7 @@ impl PeerSources<'_> {
         table.sets.extend(sets);
     }
 
-    /// The families of Berth's subnets; true = IPv6.
+    /// Returns the IP families of Berth's subnets: `true` for IPv6 and `false` for IPv4.
     fn families(&self) -> impl Iterator<Item = bool> {
         [false, true].into_iter().filter(|is_ipv6| {
             let mut subnets = self.pods.subnets();
@@ -99,10 +107,12 @@ impl PeerSources<'_> {
     }
 
     fn between_pods(&self) -> Vec<Rule> {
-        // `service_source` has removed kube-proxy's mark where masquerading is not needed.
+        // Let packets that still have kube-proxy's mark be masqueraded. The module `service_source`
+        // has already removed that mark wherever masquerading is not needed.
         let is_marked = Field::Mark.has_any(KUBE_PROXY_MARK);
         let mut rules = vec![Rule::from([is_marked, Step::Accept])];
-        // Hairpins of host ports and of IPVS have no mark.
+        // Let hairpin connections be masqueraded too. Those through host ports and IPVS have no
+        // mark, so look them up in a set.
         rules.extend(self.families().map(|is_ipv6| {
             let key = vec![Field::OutputName, Field::Source { is_ipv6 }];
             let is_hairpin = Step::lookup(key, HAIRPINS[usize::from(is_ipv6)]);
@@ -112,13 +122,16 @@ impl PeerSources<'_> {
         if self.has_unrecorded {
             rules.push([&ends[..], &[Step::Accept]].concat().into());
         }
-        // One end must be Berth's, because an earlier plugin's pods may be in the same subnet.
+        // Preserve the source only if one end is on a Berth veth, because pods of a previous plugin
+        // may be in the same subnet.
         rules.extend(ends.map(|is_local| Rule::from([is_local, goto(KEEP)])));
         rules
     }
 
-    /// Answers from node ports and host ports must return by this node, so those calls are left alone. Every other Service address is
-    /// translated on the caller's node, which the answers pass anyway.
+    /// Builds the rules that preserve the source address, except for connections to the node's own
+    /// addresses. Those go to NodePorts or host ports, and their replies must return through this
+    /// node. Any other Service address is translated on the client's node, which the replies pass
+    /// through anyway.
     fn keep(&self) -> Vec<Rule> {
         let rule = |is_ipv6| {
             Rule::from([
@@ -154,13 +167,15 @@ impl PeerSources<'_> {
     }
 }
 
-/// A host port, or a Service with `externalTrafficPolicy: Local`, shows its pod the client. Flannel's rules would hide it.
+/// Builds the rule that preserves an outside client's address on connections to a host port, or to
+/// a Service with `externalTrafficPolicy: Local`. Flannel's rules would otherwise masquerade them.
 fn keep_outside_client(is_ipv6: bool) -> Rule {
     Rule::from([
         Step::family(is_ipv6),
         Field::OutputName.is_named(POD_LINKS),
         Field::ConnectionStatus.has_any(DNAT),
-        // A program that needs masquerading asks for it with a mark.
+        // Skip packets that have any mark, because a program that needs masquerading requests it
+        // with a mark.
         !Field::Mark.has_any(u32::MAX),
         !Field::InputName.is_named(POD_LINKS),
         !Field::InputName.is_named(SIDE_LINKS),
