@@ -1,16 +1,17 @@
-//! An ipBlock with its exceptions subtracted.
+//! Converts a NetworkPolicy `ipBlock` into a list of prefixes, by subtracting its `except` ranges.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
 
-/// Prefixes of one family, ascending and without overlaps.
+/// A sorted list of non-overlapping prefixes, all of the same IP family.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Blocks(Arc<[IpNet]>);
 
 impl Blocks {
-    /// Fails if it takes more than `prefixes_max` prefixes.
+    /// Subtracts the `except` ranges from `cidr`. Fails if a range is invalid, or if the result
+    /// needs more than `prefixes_max` prefixes.
     pub fn new(cidr: &str, except: &[String], prefixes_max: usize) -> Result<Self, String> {
         let block = parse(cidr)?;
         let holes = except.iter().map(|text| match parse(text)? {
@@ -52,7 +53,7 @@ impl Blocks {
     }
 }
 
-/// Kubernetes accepts host bits, and ignores them.
+/// Parses a CIDR and clears its host bits. Kubernetes also accepts host bits and ignores them.
 fn parse(text: &str) -> Result<IpNet, String> {
     let block = text.parse::<IpNet>().map(|block| block.trunc());
     block.map_err(|_| format!("{text:?} is not a CIDR such as 10.0.0.0/8"))

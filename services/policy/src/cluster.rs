@@ -1,4 +1,5 @@
-//! One cluster's namespaces, pods, policies and bound addresses, with the indexes that the model needs.
+//! Stores one cluster's namespaces, pods, NetworkPolicies and pod addresses, with the indexes that
+//! the model needs.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -10,21 +11,23 @@ use crate::policy::{Direction, Policy};
 
 #[derive(Debug, Default)]
 pub struct Cluster {
-    /// Only those that have something in them.
+    /// The namespaces, by name. A namespace is removed when it has no labels, policies, pods or
+    /// addresses left.
     pub namespaces: BTreeMap<String, Namespace>,
     pub bindings: HashMap<IpAddr, Binding>,
-    /// The pods on each node, by the node's name.
+    /// Maps each node's name to the pods that are scheduled on it.
     scheduled: HashMap<String, BTreeSet<PodKey>>,
 }
 
 #[derive(Debug, Default)]
 pub struct Namespace {
-    /// None = unknown.
+    /// The namespace's labels, or `None` if they are unknown.
     pub labels: Option<Labels>,
     pub policies: BTreeMap<String, Policy>,
     pub pods: BTreeMap<String, Arc<Pod>>,
     pub by_label: LabelIndex,
-    /// By the name of the pod that they are bound for, which may be an earlier or later pod than the one in `pods`.
+    /// Maps pod names to the addresses that are bound for them. An address may belong to an earlier
+    /// or later pod with the same name as the one in `pods`.
     pub addresses: HashMap<String, Vec<IpAddr>>,
 }
 
@@ -51,7 +54,7 @@ impl Cluster {
         self.scheduled.get(node).into_iter().flatten()
     }
 
-    /// Those of all its interfaces.
+    /// Returns the addresses of all of the pod's interfaces.
     pub fn addresses(&self, pod: &Pod) -> Vec<IpAddr> {
         let namespace = self.namespaces.get(&pod.namespace);
         let named = namespace.and_then(|one| one.addresses.get(&pod.name));
@@ -64,7 +67,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Changes a namespace, and forgets it if that leaves it empty.
+    /// Runs `edit` on a namespace, creating the namespace if necessary. The namespace is removed if
+    /// it is empty afterwards.
     pub fn edit<R>(&mut self, name: &str, edit: impl FnOnce(&mut Namespace) -> R) -> R {
         let namespace = self.namespaces.entry(name.to_owned()).or_default();
         let result = edit(namespace);
@@ -104,7 +108,7 @@ impl Cluster {
         }
     }
 
-    /// The address must be unbound.
+    /// Records that `address` is bound to a pod. The address must not be bound already.
     pub fn bind(&mut self, address: IpAddr, binding: Binding) {
         self.edit(&binding.namespace, |namespace| {
             namespace

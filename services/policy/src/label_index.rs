@@ -1,4 +1,5 @@
-//! One namespace's pods by their labels, so that a new peer set, for which a pod's start may wait, need not look at every pod.
+//! An index of one namespace's pods by label. It lets a new peer set be computed without checking
+//! every pod, which matters because a pod's start may be waiting for that set.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,17 +7,19 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::pod::Pod;
 use crate::selector::Selector;
 
-/// By name.
+/// The pods of one namespace, keyed by name.
 type Pods = BTreeMap<String, Arc<Pod>>;
-/// By the value of one label. Each list is sorted by name.
+/// Maps each value of one label to the pods that have it, sorted by name.
 type ByValue = HashMap<String, Vec<Arc<Pod>>>;
 
-/// It has only the keys that selectors have asked for, and that a pod has.
+/// An index of pods by label key and value, built on demand. It contains only the keys that a
+/// selector has used and that at least one pod has.
 #[derive(Debug, Default)]
 pub struct LabelIndex(Mutex<HashMap<String, ByValue>>);
 
 impl LabelIndex {
-    /// Those of the namespace's `pods` that the selector may match.
+    /// Returns the pods that `selector` might match, out of the namespace's `pods`. The caller must
+    /// still test each one.
     pub fn candidates(&self, pods: &Pods, selector: &Selector) -> Vec<Arc<Pod>> {
         let Some((key, values)) = selector.required_label() else {
             return pods.values().cloned().collect();
@@ -36,7 +39,8 @@ impl LabelIndex {
         found
     }
 
-    /// Call it for every change of the namespace's pods.
+    /// Updates the index when a pod is added, changed or removed. This must be called for every
+    /// change to the namespace's pods.
     pub fn replace(&mut self, before: Option<&Arc<Pod>>, after: Option<&Arc<Pod>>) {
         let keys = self.0.get_mut().unwrap_or_else(PoisonError::into_inner);
         keys.retain(|key, by_value| {

@@ -1,6 +1,8 @@
-//! The pure model of NetworkPolicies: what each node must enforce, and why a connection passes.
+//! A model of Kubernetes NetworkPolicies that does no I/O. It computes what each node must enforce,
+//! and explains why a connection is allowed or denied.
 //!
-//! Knows nothing of clocks, threads, the ledger or packet filters. Read `OVERVIEW.md` first.
+//! This crate knows nothing of clocks, threads, the ledger or packet filters. Read `OVERVIEW.md`
+//! first.
 
 mod blocks;
 mod cluster;

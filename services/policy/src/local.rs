@@ -1,4 +1,4 @@
-//! The rules that a node works out by itself, for a pod that the leader does not know yet.
+//! Lets a node compute a pod's NetworkPolicy rules itself, if the leader does not know the pod yet.
 
 use std::sync::Arc;
 
@@ -10,9 +10,11 @@ use crate::policy::{Direction, Policy};
 use crate::rules::Selection;
 use crate::sets::SetKey;
 
-/// The rules that the leader would send. They may name sets that the node lacks, which match nothing.
+/// Computes the rules that the leader would send for `pod`. They may refer to peer sets that the
+/// node does not have, and such sets match nothing.
 ///
-/// If the lookup has not found this very pod, it is closed in each direction for which its namespace has a policy.
+/// If `lookup` did not find the pod with this UID, all traffic is blocked in each direction for
+/// which its namespace has a policy.
 pub fn local_rules(pod: &PolicyPod, lookup: PodLookup) -> PodPolicy {
     let policies = Vec::from_iter(lookup.policies.iter().map(Policy::new));
     let is_same = |fact: &PodFact| pod.uid.is_empty() || fact.uid == pod.uid;

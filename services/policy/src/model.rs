@@ -1,4 +1,5 @@
-//! Takes one cluster's changes in, says which watchers they concern, and gives each its updates when it asks.
+//! The leader's model of one cluster's NetworkPolicies. It receives changes, works out which
+//! watching nodes they affect, and computes each node's updates on request.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
@@ -12,40 +13,42 @@ use crate::policy::{Direction, Policy};
 use crate::sets::Sets;
 use crate::watcher::{Edits, Watcher, WatcherId, split};
 
-/// The generation of an address that the ledger has not bound.
+/// The generation number used for an address that another IPAM plugin has assigned, and that is
+/// therefore not in the ledger.
 const FOREIGN: u64 = u64::MAX;
 
-/// One Kubernetes cluster, and the nodes that watch it.
+/// The NetworkPolicy state of one Kubernetes cluster, and the nodes that are watching it.
 #[derive(Debug, Default)]
 pub struct Model {
     cluster: Cluster,
     sets: Sets,
     watchers: BTreeMap<WatcherId, Watcher>,
     by_node: HashMap<String, Vec<WatcherId>>,
-    /// By direction, the namespaces with a policy.
+    /// The namespaces that have an ingress policy, and those that have an egress policy.
     restricted: [BTreeSet<String>; 2],
-    /// Counts the changes of `restricted`.
+    /// A counter that is incremented whenever `restricted` changes.
     settings_version: u64,
-    /// Since the last `take_due`.
+    /// The policy changes since the last call to `take_due`.
     edits: Edits,
     urgent: BTreeSet<WatcherId>,
     removals: Vec<Removal>,
 }
 
-/// An address has left a peer set. A node admits it until the update reaches its kernel.
+/// Records that an address has left a peer set. A node keeps allowing that address until the update
+/// reaches its kernel.
 #[derive(Clone, Debug)]
 pub struct Removal {
-    /// The set's id.
+    /// The ID of the peer set.
     pub set: u64,
-    /// The former member.
+    /// The address that was removed from the set.
     pub address: IpAddr,
-    /// For whom it was in the set.
+    /// The pod that had the address while it was in the set.
     pub holder: Binding,
 }
 
-/// Changes. Each costs next to nothing if it repeats what the model has.
+/// Methods that apply changes. Each is nearly free if the model already has the same data.
 impl Model {
-    /// None = it is gone, or unknown.
+    /// Sets a namespace's labels. `None` means that the namespace is deleted or unknown.
     pub fn set_namespace(&mut self, name: &str, labels: Option<Labels>) {
         if self.cluster.labels(name) != labels.as_ref() {
             let before = self
@@ -57,28 +60,29 @@ impl Model {
         }
     }
 
-    /// Adds or replaces it.
+    /// Adds a pod, or replaces the pod with the same namespace and name.
     pub fn set_pod(&mut self, pod: Pod) {
         self.replace_pod(&pod.key(), Some(pod));
     }
 
-    /// Its addresses leave all sets, even if its sandbox still runs.
+    /// Removes a pod. Its addresses leave all peer sets, even if its sandbox is still running.
     pub fn remove_pod(&mut self, key: &PodKey) {
         self.replace_pod(key, None);
     }
 
-    /// Adds or replaces it.
+    /// Adds a policy, or replaces the policy with the same namespace and name.
     pub fn set_policy(&mut self, policy: Policy) {
         let (namespace, name) = (policy.namespace.clone(), policy.name.clone());
         self.replace_policy(&namespace, &name, Some(policy));
     }
 
-    /// Does nothing if there is none.
+    /// Removes a policy, if it exists.
     pub fn remove_policy(&mut self, namespace: &str, name: &str) {
         self.replace_policy(namespace, name, None);
     }
 
-    /// Takes a complete list in place of all namespaces, pods and policies. Watchers get only the differences.
+    /// Replaces all namespaces, pods and policies with the given complete lists. Watchers receive
+    /// only the differences.
     pub fn replace_objects(
         &mut self,
         mut namespaces: HashMap<String, Labels>,
@@ -118,7 +122,7 @@ impl Model {
             .for_each(|policy| self.set_policy(policy));
     }
 
-    /// Takes the address from whoever had it.
+    /// Binds an address to a pod, and takes it away from any pod that had it before.
     pub fn bind(&mut self, address: IpAddr, binding: Binding) {
         match self.cluster.bindings.get(&address) {
             Some(known) if *known == binding => return,
@@ -129,7 +133,8 @@ impl Model {
         self.change_pod(&key, |cluster| cluster.bind(address, binding));
     }
 
-    /// Does nothing if another bind has the address by now.
+    /// Unbinds an address. Does nothing if the address has since been bound again with a different
+    /// generation.
     pub fn unbind(&mut self, address: IpAddr, generation: u64) {
         let known = self.cluster.bindings.get(&address);
         if let Some(known) = known.filter(|known| known.generation == generation) {
@@ -140,7 +145,8 @@ impl Model {
         }
     }
 
-    /// Replaces the addresses that a pod has from another IPAM. They count until the pod is gone, or the ledger binds them.
+    /// Replaces the addresses that another IPAM plugin has assigned to `pod`. They stay bound until
+    /// the pod is removed, or until the ledger binds the same address.
     pub fn bind_foreign(&mut self, pod: &Pod, addresses: &[IpAddr]) {
         self.unbind_foreign(&pod.key(), addresses);
         for address in addresses {
@@ -188,7 +194,7 @@ impl Model {
             .for_each(|address| self.unbind(address, FOREIGN));
     }
 
-    /// Takes these in place of all bound addresses.
+    /// Replaces all addresses that the ledger has bound with `bindings`.
     pub fn replace_bindings(&mut self, bindings: HashMap<IpAddr, Binding>) {
         let known = self.cluster.bindings.iter();
         let gone = known
@@ -253,9 +259,10 @@ impl Model {
     }
 }
 
-/// The streams by which nodes watch their rules.
+/// Methods for the streams through which nodes watch their policy rules.
 impl Model {
-    /// Begins a stream, whose id must be new. Its first updates are a snapshot.
+    /// Starts a stream of updates for `node`. `id` must not be in use. The first updates form a
+    /// full snapshot.
     pub fn watch(&mut self, id: WatcherId, node: &str, shares_rules: bool) {
         self.watchers
             .insert(id, Watcher::new(id, node, shares_rules, &self.cluster));
@@ -263,7 +270,7 @@ impl Model {
         self.urgent.insert(id);
     }
 
-    /// Ends a stream, and the sets that only it used.
+    /// Ends a stream of updates, and releases the peer sets that only this stream used.
     pub fn unwatch(&mut self, id: WatcherId) {
         let Some(watcher) = self.watchers.remove(&id) else {
             return;
@@ -277,7 +284,8 @@ impl Model {
         watcher.end(&mut self.sets);
     }
 
-    /// The pods of an exempt node get no rules.
+    /// Sets whether the watcher's node is exempt from NetworkPolicies. The pods on an exempt node
+    /// get no rules.
     pub fn set_exempt(&mut self, id: WatcherId, is_exempt: bool) {
         let watcher = self.watchers.get_mut(&id);
         if let Some(watcher) = watcher.filter(|one| one.is_exempt != is_exempt) {
@@ -289,22 +297,26 @@ impl Model {
         }
     }
 
-    /// Gives a node an update even if nothing changes for it: an ADD there waits for the revision.
+    /// Makes a node receive an update even if none of its rules have changed. A CNI ADD on that
+    /// node is waiting to see the new revision.
     pub fn announce_revision(&mut self, node: &str) {
         self.alert(node, |watcher| watcher.awaits_revision = true);
     }
 
-    /// The watchers whose own node has changed since the last call. A pod's start may wait for them.
+    /// Returns the watchers that need an update right away, because something on their own node has
+    /// changed since the last call. A pod's start may be waiting for that update.
     pub fn take_urgent(&mut self) -> BTreeSet<WatcherId> {
         std::mem::take(&mut self.urgent)
     }
 
-    /// Whether [`Self::take_due`] has work.
+    /// Returns true if any peer set or policy has changed since the last call to
+    /// [`Self::take_due`].
     pub fn has_due(&self) -> bool {
         self.sets.has_due() || !self.edits.is_empty()
     }
 
-    /// The watchers whose peers or policies have changed since the last call. The more seldom the call, the more changes coalesce.
+    /// Returns the watchers whose peer sets or policies have changed since the last call. Calling
+    /// this less often merges more changes into each update.
     pub fn take_due(&mut self) -> BTreeSet<WatcherId> {
         let mut due = self.sets.take_due();
         let edits = std::mem::take(&mut self.edits);
@@ -320,12 +332,14 @@ impl Model {
         due
     }
 
-    /// Everything that this watcher lacks; empty if that is nothing. `revision` is how far the model has the ledger's addresses.
+    /// Returns the updates that bring a watcher up to date, or an empty list if it already is.
+    /// `revision` is the ledger revision up to which the model has the bound addresses.
     pub fn updates(&mut self, id: WatcherId, revision: u64) -> Vec<PolicyUpdate> {
         let Some(watcher) = self.watchers.get_mut(&id) else {
             return Vec::new();
         };
-        // A pod must not start with older rules than the model knows.
+        // Apply pending policy changes now, without waiting for `take_due`. A pod must not start
+        // with older rules than the model has.
         watcher.note_edits(&self.cluster, &self.edits);
         let mut update = watcher.catch_up(&self.cluster, &mut self.sets);
         let settings = (self.settings_version, watcher.is_exempt);
@@ -348,7 +362,7 @@ impl Model {
         split(PolicyUpdate { revision, ..update })
     }
 
-    /// How many peer sets the watchers use together.
+    /// Returns the total number of peer sets that the model is maintaining.
     pub fn sets_len(&self) -> usize {
         self.sets.len()
     }
@@ -361,33 +375,35 @@ impl Model {
     }
 }
 
-/// What nodes still admit that have missed updates.
+/// Methods that track which addresses a node may still be allowing because it has missed updates.
 impl Model {
-    /// A model that notes each [`Removal`], also from sets whose watchers have gone. The caller must call
-    /// [`Self::take_removals`] and [`Self::retain_unwatched_sets`] now and then.
+    /// Creates a model that records every [`Removal`] from a peer set, even for sets whose watchers
+    /// have disconnected. The caller must call [`Self::take_removals`] and
+    /// [`Self::retain_unwatched_sets`] regularly to free memory.
     pub fn tracking_removals() -> Self {
         let mut model = Self::default();
         model.sets.is_tracking = true;
         model
     }
 
-    /// Those since the last call.
+    /// Returns the removals from peer sets that were recorded since the last call.
     pub fn take_removals(&mut self) -> Vec<Removal> {
         std::mem::take(&mut self.removals)
     }
 
-    /// Ends the sets without a watcher that are not needed.
+    /// Deletes the peer sets that have no watcher, except those for which `is_needed` returns true.
     pub fn retain_unwatched_sets(&mut self, is_needed: impl Fn(u64) -> bool) {
         self.sets.retain_unwatched(is_needed);
     }
 
-    /// Starts the sets that a node would have if it watched, and returns their ids.
+    /// Starts maintaining the peer sets that `node` would use if it were watching, and returns
+    /// their IDs.
     pub fn track_sets_of(&mut self, node: &str) -> Vec<u64> {
         Watcher::new(WatcherId(u64::MAX), node, true, &self.cluster)
             .into_set_ids(&self.cluster, &mut self.sets)
     }
 
-    /// For whom the ledger has bound this address.
+    /// Returns the pod to which `address` is bound.
     pub fn holder(&self, address: IpAddr) -> Option<&Binding> {
         self.cluster.bindings.get(&address)
     }

@@ -1,4 +1,5 @@
-//! What one node must enforce, as its stream's updates add up. Every back end starts from this.
+//! The NetworkPolicy state that one node must enforce, built up from its stream of updates. Every
+//! packet filter implementation starts from this state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,43 +14,48 @@ use ipnet::IpNet;
 use crate::peer_addresses;
 use crate::pod_policy::{self, Groups, PodPolicy, Rules};
 
-/// A clone shares the sets with the original until they change.
+/// The NetworkPolicy rules and peer sets of one node. Cloning is cheap, because a clone shares the
+/// sets with the original until one of them changes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeState {
-    /// The sets have the ledger's addresses up to here.
+    /// The ledger revision up to which the peer sets reflect the bound addresses.
     pub revision: u64,
-    /// For pods that `pods` lacks.
+    /// The settings that decide how to treat a pod that is missing from `pods`.
     pub settings: NodePolicySettings,
-    /// By namespace and name.
+    /// The rules of each pod on the node, keyed by namespace and name.
     pub pods: BTreeMap<(String, String), PodPolicy>,
-    /// The peer sets, by the ids that rules refer to.
+    /// The peer sets, keyed by the IDs that the rules refer to.
     pub sets: BTreeMap<u64, Arc<PeerSet>>,
-    /// The sets from before a partial snapshot. A reset goes back to these.
+    /// The peer sets that the node had before a partial snapshot began. An update that resets a set
+    /// starts from this content instead of an empty set.
     inherited: BTreeMap<u64, Arc<PeerSet>>,
-    /// The groups of rules that updates may name without sending them.
+    /// The rule groups that the node has already received. Later updates can refer to them by ID
+    /// without sending them again.
     groups: Groups,
 }
 
-/// The pods that one selector matches.
+/// A peer set: the addresses of the pods that one NetworkPolicy selector matches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerSet {
-    /// It is of a named port, whose number differs from pod to pod.
+    /// True if the set is for a named port. Each member then has its own port number, because that
+    /// can differ between pods.
     pub has_ports: bool,
-    /// The pods' addresses, IPv4 and IPv6 together.
+    /// The addresses of the matching pods, both IPv4 and IPv6.
     pub members: BTreeSet<Member>,
 }
 
-/// One address of a pod in a [`PeerSet`].
+/// One pod address in a [`PeerSet`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Member {
-    /// The ledger has bound it to the pod.
+    /// An address that is bound to the pod.
     pub address: IpAddr,
-    /// 0 in a set without ports.
+    /// The pod's number for the set's named port, or 0 if the set has no ports.
     pub port: u16,
 }
 
 impl NodeState {
-    /// The state is consistent only after an update that is `synced`.
+    /// Applies an update from the leader. The state is consistent only after an update that is
+    /// marked `synced`.
     pub fn apply(&mut self, update: &PolicyUpdate) {
         if let Some(revoked) = &update.revoked {
             return self.revoke(&Vec::from_iter(peer_addresses::decode(revoked)));
@@ -89,7 +95,8 @@ impl NodeState {
         }
     }
 
-    /// What a leader needs to say which members have lost their rights.
+    /// Returns this state's revision and all addresses in its peer sets. The leader uses them to
+    /// tell the node which of those addresses must no longer be allowed.
     pub fn held(&self) -> HeldPeers {
         let members = self.sets.values().flat_map(|set| &set.members);
         HeldPeers {
@@ -98,7 +105,7 @@ impl NodeState {
         }
     }
 
-    /// Takes these addresses out of all sets.
+    /// Removes the given addresses from all peer sets.
     pub fn revoke(&mut self, addresses: &[IpAddr]) {
         for set in self.sets.values_mut() {
             for &address in addresses {
@@ -110,7 +117,7 @@ impl NodeState {
         }
     }
 
-    /// Whether the namespace has a policy, for either direction.
+    /// Returns true if the namespace has a NetworkPolicy for either direction.
     pub fn restricts(&self, namespace: &str) -> bool {
         let ingress = self.settings.ingress_namespaces.iter();
         ingress
@@ -118,7 +125,9 @@ impl NodeState {
             .any(|one| one == namespace)
     }
 
-    /// Whether this state has the pod, and isolates it wherever its [`local_rules`](crate::local_rules) do.
+    /// Returns true if this state makes a pod's [`local_rules`](crate::local_rules) unnecessary. It
+    /// does if the node is exempt, or if it has the pod and isolates it in every direction that
+    /// those rules do.
     pub fn supersedes(&self, local: &PodPolicy) -> bool {
         let rules = self.rules_of(&local.pod);
         self.settings.exempt
@@ -128,7 +137,7 @@ impl NodeState {
             })
     }
 
-    /// One update that gives this state.
+    /// Returns a single update that recreates this state.
     pub fn snapshot(&self) -> PolicyUpdate {
         let sets = self.sets.iter();
         PolicyUpdate {
@@ -141,7 +150,8 @@ impl NodeState {
         }
     }
 
-    /// Whether any pod of the cluster may be isolated, and this node is to filter.
+    /// Returns true if the cluster has any NetworkPolicy and this node is not exempt from enforcing
+    /// policies.
     pub fn has_policies(&self) -> bool {
         let settings = &self.settings;
         let is_empty =
@@ -149,19 +159,22 @@ impl NodeState {
         !settings.exempt && !is_empty
     }
 
-    /// Never those of another pod that has or had the same name.
+    /// Returns the rules for `pod`. The UID is compared too, so this does not return the rules of
+    /// another pod with the same name.
     pub fn rules_of(&self, pod: &PolicyPod) -> Option<&PodPolicy> {
         let rules = self.pods.get(&(pod.namespace.clone(), pod.name.clone()))?;
         let uid = &rules.pod.uid;
         (*uid == pod.uid || uid.is_empty() || pod.uid.is_empty()).then_some(rules)
     }
 
-    /// Whether at most the revisions differ.
+    /// Returns true if both states are equal apart from their revision.
     pub fn has_rules_of(&self, other: &Self) -> bool {
         (&self.settings, &self.pods, &self.sets) == (&other.settings, &other.pods, &other.sets)
     }
 
-    /// The verdict that every back end must give. `port` is the destination's.
+    /// Returns true if `rules` allow a connection with `peer`. `port` is the connection's
+    /// destination port. Every packet filter implementation must give the same result as this
+    /// function.
     pub fn allows(&self, rules: &Rules, peer: IpAddr, protocol: u8, port: u16) -> bool {
         let mut rules = rules.iter();
         rules.any(|rule| self.matches(rule, peer, protocol, port))
@@ -203,7 +216,7 @@ impl PeerSet {
         self.members.extend(added);
     }
 
-    /// One change that gives this set.
+    /// Returns a single change that recreates this set.
     pub fn snapshot(&self, id: u64) -> PeerSetChange {
         let (mut ipv4, mut ipv6) = (Vec::new(), Vec::new());
         for member in &self.members {
@@ -221,7 +234,8 @@ impl PeerSet {
 }
 
 impl Member {
-    /// Appends it to the list of its family, as `PeerSetChange` has them.
+    /// Appends this member to the byte list of its IP family, in the encoding that `PeerSetChange`
+    /// uses.
     pub fn encode(self, has_port: bool, ipv4: &mut Vec<u8>, ipv6: &mut Vec<u8>) {
         let list = match self.address {
             IpAddr::V4(address) => {

@@ -1,10 +1,11 @@
-//! The compact form in which lists of addresses travel between a node and the leader.
+//! A compact encoding for the lists of addresses that a node and the leader exchange. Each address
+//! is stored as its difference from the previous one.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use berth_proto::v1::PeerAddresses;
 
-/// Takes them in any order, and with repeats.
+/// Encodes a list of addresses. They may be in any order, and may contain duplicates.
 pub fn encode(addresses: impl IntoIterator<Item = IpAddr>) -> PeerAddresses {
     let mut addresses = Vec::from_iter(addresses);
     addresses.sort_unstable();
@@ -27,7 +28,8 @@ pub fn encode(addresses: impl IntoIterator<Item = IpAddr>) -> PeerAddresses {
     list
 }
 
-/// In ascending order. A family's list ends where it would pass the last address.
+/// Decodes the addresses in ascending order. If a difference would overflow the address range, the
+/// rest of that IP family's list is ignored.
 pub fn decode(list: &PeerAddresses) -> impl Iterator<Item = IpAddr> {
     let ipv4 = list.ipv4_gaps.iter().scan(0_u32, |last, gap| {
         *last = last.checked_add(*gap)?;

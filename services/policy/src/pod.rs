@@ -1,52 +1,54 @@
-//! Pods, and the addresses that the ledger has bound.
+//! The model's types for pods, and for the addresses that the ledger has bound to them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use berth_proto::v1::{IpProtocol, NamedPort};
 
-/// Of a pod or a namespace.
+/// The labels of a pod or a namespace.
 pub type Labels = BTreeMap<String, String>;
 
-/// Namespace and name.
+/// A pod's namespace and name.
 pub type PodKey = (String, String);
 
-/// A pod that needs an address: it is not on its host's network, and has not ended.
+/// A pod that needs an address, which means that it does not use host networking and has not
+/// terminated.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Pod {
-    /// The namespace whose policies can select the pod.
+    /// The pod's namespace. Only policies in this namespace can select the pod.
     pub namespace: String,
-    /// A later pod may have it again.
+    /// The pod's name. A later pod may reuse it.
     pub name: String,
-    /// Empty = unknown.
+    /// The pod's UID, or an empty string if it is unknown.
     pub uid: String,
-    /// Empty = not scheduled.
+    /// The name of the pod's node, or an empty string if the pod is not scheduled yet.
     pub node: String,
-    /// Shared with the server's facts.
+    /// The pod's labels. They are shared with the server's copy of the Kubernetes state.
     pub labels: Arc<Labels>,
-    /// Its containers' named ports.
+    /// The named ports of the pod's containers.
     pub ports: Vec<NamedPort>,
-    /// Why a filter inside the pod would not bind it; empty = it would.
+    /// The reason why the pod could bypass a packet filter in its own network namespace, or an
+    /// empty string if it cannot.
     pub unconfined: String,
 }
 
-/// For whom the ledger has bound an address.
+/// Identifies the pod to which the ledger has bound an address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Binding {
-    /// The pod's namespace.
     pub namespace: String,
-    /// The pod's name in that namespace.
+    /// The name of the pod within its namespace.
     pub name: String,
-    /// Empty = the container runtime named none.
+    /// The pod's UID, or an empty string if the container runtime did not provide it.
     pub uid: String,
-    /// Where the sandbox is.
+    /// The name of the node on which the pod's sandbox runs.
     pub node: String,
-    /// Tells two binds of one address apart.
+    /// A number that distinguishes successive allocations of the same address.
     pub generation: u64,
 }
 
 impl Pod {
-    /// Whether the address is this very pod's, and not that of an earlier or later pod with its name.
+    /// Returns true if `binding` is for exactly this pod, and not for an earlier or later pod with
+    /// the same name. If either UID is unknown, the nodes are compared instead.
     pub fn owns(&self, binding: &Binding) -> bool {
         let is_same = match self.uid.is_empty() || binding.uid.is_empty() {
             true => self.node == binding.node,
@@ -55,7 +57,8 @@ impl Pod {
         is_same && self.name == binding.name && self.namespace == binding.namespace
     }
 
-    /// The numbers of a named port. Containers of one pod may use the same name for different ones.
+    /// Returns the port numbers that have this name and protocol. There can be several, because
+    /// different containers of a pod may use the same name.
     pub fn port_numbers(&self, protocol: IpProtocol, name: &str) -> impl Iterator<Item = u16> {
         let ports = self.ports.iter();
         let named = ports.filter(move |port| port.protocol() == protocol && port.name == name);

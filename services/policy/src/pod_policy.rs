@@ -1,4 +1,5 @@
-//! A pod's rules in memory. They consist of groups, which are kept and sent once, however many pods have them.
+//! The in-memory form of a pod's NetworkPolicy rules. Rules are organised in groups, and each group
+//! is stored and sent only once, however many pods use it.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{Hash, Hasher};
@@ -8,41 +9,46 @@ use berth_proto::v1::peer_rule::Peer;
 use berth_proto::v1::{PeerRule, PodRules, PolicyPod, PolicyUpdate, RuleList, SharedRules};
 use prost::Message;
 
-/// A cryptographic hash of the rules, because tenants write them.
+/// The ID of a rule group, which is a hash of its rules. The hash is cryptographic, because tenants
+/// write the rules and could otherwise cause collisions.
 pub type RuleGroupId = [u8; 32];
 
-/// The rules of one long policy, or of all short ones that select a pod.
+/// A group of rules that pods can share. It holds the rules of either one long policy, or all short
+/// policies that select a pod.
 #[derive(Debug)]
 pub struct RuleGroup {
-    /// Equal ids mean equal rules.
+    /// The hash of `rules`. Groups with equal IDs have equal rules.
     pub id: RuleGroupId,
-    /// Each one allows a peer some ports.
+    /// The group's rules. Each allows traffic with one peer on some ports.
     pub rules: Vec<PeerRule>,
-    /// The peer sets that the rules name.
+    /// The IDs of the peer sets that the rules refer to.
     pub set_ids: Vec<u64>,
 }
 
-/// A pod's rules for one direction. If none matches, the connection is denied.
+/// A pod's rules for one direction. A connection that matches none of them is denied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Rules {
-    /// No group is empty.
+    /// The groups that contain the rules. None of them is empty.
     pub groups: Vec<Arc<RuleGroup>>,
 }
 
-/// What the policies say about one pod.
+/// The combined effect of all NetworkPolicies on one pod.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PodPolicy {
-    /// The pod that has these rules.
+    /// The pod to which these rules apply.
     pub pod: PolicyPod,
-    /// None = no policy selects the pod for this direction, and everything passes.
+    /// The pod's ingress rules. If this is `None`, no policy selects the pod for ingress, and all
+    /// incoming traffic is allowed.
     pub ingress: Option<Rules>,
-    /// As `ingress`.
+    /// The pod's egress rules. If this is `None`, no policy selects the pod for egress, and all
+    /// outgoing traffic is allowed.
     pub egress: Option<Rules>,
-    /// Why a filter inside the pod would not bind it; empty = it would.
+    /// The reason why the pod could bypass a packet filter in its own network namespace, or an
+    /// empty string if it cannot.
     pub unconfined: String,
 }
 
-/// The groups that the receiver of updates has.
+/// The rule groups that a node has received so far, keyed by ID.
 pub(crate) type Groups = HashMap<RuleGroupId, Arc<RuleGroup>>;
 
 impl RuleGroup {
@@ -88,18 +94,19 @@ impl From<Vec<PeerRule>> for Rules {
 }
 
 impl Rules {
-    /// The rules of all groups.
+    /// Iterates over the rules of all groups.
     pub fn iter(&self) -> impl Iterator<Item = &PeerRule> {
         self.groups.iter().flat_map(|group| &group.rules)
     }
 
-    /// The peer sets that the rules name.
+    /// Returns the IDs of the peer sets that the rules refer to.
     pub fn set_ids(&self) -> impl Iterator<Item = u64> {
         let groups = self.groups.iter();
         groups.flat_map(|group| group.set_ids.iter().copied())
     }
 
-    /// A group that was never sent allows nothing.
+    /// Decodes a list of rules from an update. A reference to a group that was never received is
+    /// skipped, so it allows nothing.
     fn decode(list: &RuleList, known: &mut Groups) -> Self {
         let mut groups = Self::from(list.rules.clone()).groups;
         for group in &mut groups {
@@ -112,18 +119,19 @@ impl Rules {
 }
 
 impl PodPolicy {
-    /// Whether no policy selects the pod.
+    /// Returns true if no policy selects the pod, so that all its traffic is allowed.
     pub fn is_open(&self) -> bool {
         self.ingress.is_none() && self.egress.is_none()
     }
 
-    /// The groups of both directions.
+    /// Returns the pod's rule groups for both ingress and egress.
     pub fn groups(&self) -> impl Iterator<Item = &Arc<RuleGroup>> {
         let both = self.ingress.iter().chain(&self.egress);
         both.flat_map(|rules| &rules.groups)
     }
 
-    /// Adds the pod to an update, with the groups that are not in `sent` yet.
+    /// Adds the pod's rules to `update`. A group's content is included only if its ID is not in
+    /// `sent` yet, and the ID is then added there.
     pub(crate) fn encode(&self, sent: &mut HashSet<RuleGroupId>, update: &mut PolicyUpdate) {
         let new = self.groups().filter(|group| sent.insert(group.id));
         update.shared_rules.extend(new.map(|group| SharedRules {
@@ -139,7 +147,7 @@ impl PodPolicy {
         }));
     }
 
-    /// The form for agents that know no shared rules.
+    /// Encodes the pod's rules in full, for older agents that do not support shared rule groups.
     pub(crate) fn encode_inline(&self) -> PodRules {
         self.encode_with(|rules| RuleList {
             rules: rules.iter().cloned().collect(),
@@ -157,7 +165,7 @@ impl PodPolicy {
     }
 }
 
-/// One update with these pods and their groups.
+/// Builds a single update that contains these pods and all their rule groups.
 pub fn encode_pods<'a>(pods: impl Iterator<Item = &'a PodPolicy>) -> PolicyUpdate {
     let mut update = PolicyUpdate::default();
     let mut sent = HashSet::new();
@@ -167,12 +175,13 @@ pub fn encode_pods<'a>(pods: impl Iterator<Item = &'a PodPolicy>) -> PolicyUpdat
     update
 }
 
-/// The reverse of [`encode_pods`].
+/// Decodes the pods in an update that [`encode_pods`] built.
 pub fn decode_pods(update: &PolicyUpdate) -> Vec<PodPolicy> {
     decode_with(update, &mut Groups::new())
 }
 
-/// Returns the update's pods, and adds its groups to those that earlier updates have brought.
+/// Decodes the pods in an update. `known` holds the rule groups from earlier updates, and this
+/// update's groups are added to it.
 pub(crate) fn decode_with(update: &PolicyUpdate, known: &mut Groups) -> Vec<PodPolicy> {
     for shared in &update.shared_rules {
         if let Ok(id) = RuleGroupId::try_from(&shared.id[..]) {

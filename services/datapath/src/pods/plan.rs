@@ -1,4 +1,6 @@
-//! What an attachment needs on the node and in the pod. Pure: ADD adds these sets, CHECK compares them, DEL removes them.
+//! Computes the addresses, routes, rules and sysctls that a pod's interface needs on the node and
+//! inside the pod. CNI ADD installs these items, CHECK compares them with the kernel, and DEL
+//! removes them. This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,29 +12,43 @@ use crate::kernel::{IPV6_MTU_MIN, Item, Link, MAIN, MARK, Mark, Selector, VIA_PO
 use crate::model::attachment::{Address, Attachment, GATEWAY_IPV4, Mode, Request, node_hop};
 use crate::pods::eni_marks;
 
-/// Priorities of rules; `TO_POD` and `FROM_POD` are Terway's.
+/// The priority of the routing rules that send marked Service traffic back to the pod whose veth it
+/// arrived on.
 const BACK_TO_POD: u32 = 510;
+/// Like `VIA_POD`, but for a pod with its own security groups. These rules must come before
+/// `TO_POD`.
 const VIA_OWN_GROUPS: u32 = 511;
+/// The priority of the routing rule for packets to local pods on shared ENIs. Terway uses the same
+/// priority.
 pub const TO_POD: u32 = 512;
+/// The priority of the routing rules that send a pod's marked Service connections back through that
+/// pod, so that they leave through its ENI.
 const VIA_POD: u32 = 1000;
+/// The priority of the routing rules that select an ENI by the packet's mark.
 pub const BY_ENI: u32 = 2047;
+/// The priority of the routing rules that select an interface by the pod's source address. Terway
+/// uses the same priority.
 const FROM_POD: u32 = 2048;
-/// The table of the node's shared pods. A link's table is this plus its index.
+/// The routing table for local pods on shared ENIs. Each interface also has its own table, whose
+/// number is this constant plus the interface's index.
 pub const TABLES: u32 = 98_000;
-/// IPv6's default. IPv4 routes have it too, so that a pod's own routes can go before or behind them.
+/// The metric of Berth's routes, which is the default for IPv6. IPv4 routes use it too, so that a
+/// pod can add its own routes with a higher or a lower preference.
 pub const METRIC: u32 = 1024;
-/// Behind any route that the node has for the pods' subnet.
+/// The metric of the route to the pods' subnet. It is high, so that any route that the node already
+/// has for that subnet takes precedence.
 const SUBNET_METRIC: u32 = 9_800;
 
 pub type Items = BTreeSet<Item>;
 
-/// The links of an attachment on the node; none = it has none, or the link is gone.
+/// The node-side interfaces of an attachment. A field is `None` if the attachment has no such
+/// interface, or if the interface is gone.
 #[derive(Clone, Debug, Default)]
 pub struct NodeLinks {
     pub veth: Option<Link>,
     pub eni: Option<Link>,
     pub uplink: Option<Link>,
-    /// False if the kernel was booted without it.
+    /// False if the kernel was booted with IPv6 disabled.
     pub has_ipv6: bool,
     pub enforces_policies: bool,
 }
@@ -44,7 +60,8 @@ pub fn on_node(attachment: &Attachment, links: &NodeLinks) -> Items {
         .as_ref()
         .filter(|veth| links.has_ipv6 && veth.mtu >= IPV6_MTU_MIN)
     {
-        // Also for a pod without IPv6, which could else make itself the node's router.
+        // Ignore router advertisements even from a pod without an IPv6 address. Otherwise that pod
+        // could make itself the node's router.
         items.insert(set("ipv6/conf", &veth.name, "accept_ra", "0"));
     }
     if let Some(eni) = links.eni.as_ref().filter(|eni| eni.mtu < attachment.mtu) {
@@ -69,7 +86,8 @@ pub fn on_node(attachment: &Attachment, links: &NodeLinks) -> Items {
         match (attachment.request.mode, &links.uplink) {
             (Mode::Shared(_), _) => shared(&mut items, address, links),
             (Mode::Routed, Some(uplink)) => routed(&mut items, address, uplink),
-            // It saves each packet two lookups, and beats a route from an outdated state of the cluster.
+            // Also add the pod's route to the overlay's table. This saves two lookups per packet,
+            // and its lower metric overrides a route from an outdated cluster state.
             (Mode::Overlay, _) => items.extend(
                 links
                     .veth
@@ -88,7 +106,9 @@ fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Li
         Item::Up { link },
         on_link(address.into(), link, MAIN, METRIC),
     ]);
-    // Both sides use ARP and ND, because later plugins and virtual machines change the pod's MAC, or move its address elsewhere.
+    // Give the veth the gateway address, so that both ends can find each other by ARP and ND.
+    // Static neighbour entries would break, because later plugins and virtual machines change the
+    // pod's MAC or move its address to another interface.
     let gateway = Item::Address {
         link,
         address: node_hop(address),
@@ -108,29 +128,38 @@ fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Li
     }
     if attachment.request.mode.direct().is_some() {
         if address.is_ipv4() {
-            // Else the reverse-path filter drops what a Service leads to a shared pod here: the way back seems to be that pod's ENI.
+            // Make the reverse-path filter take the packet's mark into account. Otherwise it drops
+            // Service traffic to a local pod on a shared ENI, because the route back appears to use
+            // that ENI.
             items.insert(set("ipv4/conf", &veth.name, "src_valid_mark", "1"));
         }
-        // The node's packets to the pod get this source, and the pod routes it back by the side link.
+        // Put the node's address on the veth. The node's packets to the pod then use it as their
+        // source, and the pod routes the replies back through this veth.
         items.extend(
             node_address(attachment, address).map(|address| Item::Address { link, address }),
         );
     }
 }
 
-/// A side link must not have the IPv4 gateway, which earlier releases gave it. With `route_localnet`, which kube-proxy sets, the node would
-/// send probes and ARP requests from that address, and the pod's way there is its ENI. The pod has a permanent neighbour instead.
+/// Returns the IPv4 gateway address as an item to remove, if this veth is only the extra link of a
+/// pod with a direct interface to the VPC. Earlier releases put the address there.
+///
+/// kube-proxy sets `route_localnet`, with which the node would send probes and ARP requests from
+/// that address. The pod would then reply through its ENI. So the pod gets a permanent neighbour
+/// entry for the gateway instead.
 pub fn unwanted_gateway(attachment: &Attachment, veth: &Link) -> Option<Item> {
     let (link, address) = (veth.index, GATEWAY_IPV4.into());
     attachment.request.mode.direct()?;
     node_address(attachment, address).map(|_| Item::Address { link, address })
 }
 
-/// The way of [`crate::pods::detour`].
+/// Adds the routing rules and the route that send a pod's Service connections back through the pod.
+/// See [`crate::pods::detour`].
 fn via_pod(items: &mut Items, request: &Request, address: IpAddr, veth: &Link) {
     let (everywhere, table) = (IpNet::new_assert(address, 0).trunc(), TABLES + veth.index);
     let mark = Mark::with(VIA_POD_MARK);
-    // A pod's own groups also judge its calls to the node's shared pods, so its rule precedes theirs.
+    // A pod's own security groups must also apply to its connections to local pods on shared ENIs.
+    // So its rule must come before the rule for those pods.
     let priority = if request.has_own_groups && request.can_detour {
         VIA_OWN_GROUPS
     } else {
@@ -142,7 +171,9 @@ fn via_pod(items: &mut Items, request: &Request, address: IpAddr, veth: &Link) {
         table,
     ));
     if request.can_detour {
-        // An answer has the backend's source, and a backend on this node has such a rule too. Only IPVS' packets have no input link.
+        // Also select the pod's table by input interface. A reply has the backend's source address,
+        // so it would match the rule above of a backend on this node. That rule by source is still
+        // needed for packets from IPVS, which have no input interface.
         let selector = Selector::SideLink {
             is_ipv6: address.is_ipv6(),
             mac: request.node_mac(),
@@ -155,7 +186,8 @@ fn via_pod(items: &mut Items, request: &Request, address: IpAddr, veth: &Link) {
 
 fn shared(items: &mut Items, address: &Address, links: &NodeLinks) {
     let ip = address.address.addr();
-    // One rule for all pods: the kernel tries rules one by one, for every packet.
+    // Use a single rule and table for all local pods, because the kernel evaluates routing rules
+    // one by one for every packet.
     items.insert(rule(
         TO_POD,
         Selector::All {
@@ -178,7 +210,8 @@ fn shared(items: &mut Items, address: &Address, links: &NodeLinks) {
             TABLES + eni.index,
         ));
         if !is_ipv6 {
-            // The reverse-path filter looks up the way from the pod, and without the mark it would try all pods' rules.
+            // Make the reverse-path filter take the packet's mark into account. It looks up the
+            // route back from the pod, and without the mark it would evaluate every pod's rule.
             items.insert(set("ipv4/conf", &eni.name, "src_valid_mark", "1"));
         }
     }
@@ -186,7 +219,8 @@ fn shared(items: &mut Items, address: &Address, links: &NodeLinks) {
         forwarding(items, ip.is_ipv6(), link);
     }
     if ip.is_ipv4() {
-        // A packet for a host port comes in by the uplink, while the way back from the pod seems to be its ENI.
+        // Use loose reverse-path filtering. A packet for a host port arrives on the uplink, while
+        // the route back from the pod points to its ENI.
         let both = links.eni.iter().chain(&links.uplink);
         items.extend(both.map(|link| set("ipv4/conf", &link.name, "rp_filter", "2")));
     }
@@ -197,32 +231,36 @@ fn routed(items: &mut Items, address: &Address, uplink: &Link) {
     proxy(items, address.address.addr(), uplink);
 }
 
-/// The node answers ARP or ND for the address on this link.
+/// Adds the proxy entry and the sysctls that make the node reply to ARP or ND requests for `ip` on
+/// `link`.
 pub fn proxy(items: &mut Items, ip: IpAddr, link: &Link) {
     items.insert(Item::Proxy {
         link: link.index,
         address: ip,
     });
     forwarding(items, ip.is_ipv6(), link);
-    // By default the kernel delays a proxy's answer by up to 0.8 s.
+    // Disable the delay of proxy replies, which is up to 0.8 s by default.
     if ip.is_ipv6() {
         items.extend([
             set("ipv6/neigh", &link.name, "proxy_delay", "0"),
             set("ipv6/conf", &link.name, "proxy_ndp", "1"),
         ]);
-        // Neighbours confirm an entry by unicast, which the kernel would forward without this.
+        // Also enable `proxy_ndp` globally. Neighbours confirm an entry with a unicast request,
+        // which the kernel would otherwise forward instead of answering.
         items.insert(set("ipv6/conf", "all", "proxy_ndp", "1"));
     } else {
         items.insert(set("ipv4/neigh", &link.name, "proxy_delay", "0"));
     }
 }
 
-/// Other nodes' pods are on the uplink.
+/// Returns the route that sends packets for other nodes' pods in `subnet` directly out of the
+/// uplink.
 pub fn subnet(subnet: IpNet, uplink: &Link) -> Item {
     on_link(subnet.trunc(), uplink.index, MAIN, SUBNET_METRIC)
 }
 
-/// `veth`: the pod's end, which is `own` unless that bypasses the node.
+/// Returns the items to configure inside the pod. `own` is the pod's interface, and `veth` is the
+/// pod's end of its veth. They are the same interface, unless the pod's traffic bypasses the node.
 pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items {
     let request = &attachment.request;
     let is_first = request.owner.is_first();
@@ -245,11 +283,13 @@ pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items
         if ip.is_ipv6() {
             enable_ipv6(&mut items, own);
         } else {
-            // A new namespace inherits the node's values, with which the pod might not answer the node's ARP.
+            // Reset `arp_ignore`. A new namespace inherits the node's value, with which the pod
+            // might not reply to the node's ARP requests.
             items.extend(["all", &own.name].map(|link| set("ipv4/conf", link, "arp_ignore", "0")));
         }
         if ip.is_ipv4() {
-            // `sbr`, Multus, Kata and KubeVirt add routes through the gateway without `onlink`.
+            // Add a direct route to the gateway. `sbr`, Multus, Kata and KubeVirt need it, because
+            // they add routes through the gateway without the `onlink` flag.
             items.insert(on_link(hop.into(), own.index, MAIN, usual));
         }
         for route in request
@@ -276,7 +316,9 @@ pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items
     items
 }
 
-/// Another main plugin adds routes to the same destination and to the subnet later. Their halves are more specific, so they win.
+/// Returns the destinations for one of the pod's routes. If another plugin owns the pod's main
+/// interface, it later adds routes to the same destination and to the subnet. In that case this
+/// returns both halves of each, which are more specific and so take precedence.
 fn destinations(request: &Request, to: IpNet, address: &Address) -> Vec<IpNet> {
     if !request.vlan_only {
         return vec![to];
@@ -289,7 +331,8 @@ fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &L
     let (request, link, hop) = (&attachment.request, veth.index, node_hop(address));
     items.extend([
         Item::Up { link },
-        // The node answers no ARP for it on a side link, nor with `arp_ignore` 2 on all links.
+        // Add a permanent neighbour entry for the gateway. The node does not reply to ARP for it on
+        // a pod's extra veth, or on any veth if `arp_ignore` is 2 for all interfaces.
         Item::Neighbour {
             link,
             address: hop,
@@ -302,13 +345,15 @@ fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &L
     if address.is_ipv6() {
         enable_ipv6(items, veth);
     }
-    // On a side link too: else the kernel may take the source from another interface of the pod.
+    // Put the pod's address on the veth even if the veth is only an extra link to the node.
+    // Otherwise the kernel might choose a source address from another of the pod's interfaces.
     items.insert(Item::Address { link, address });
     let routes = request
         .routes
         .iter()
         .filter(|route| route.via_node && is_like(route.to.addr(), address));
-    // Pods stay reachable if another interface takes the default route.
+    // Add explicit routes to the overlay's subnet, so that other pods stay reachable if another
+    // interface takes over the default route.
     let subnets = request.addresses.iter().map(|own| own.address.trunc());
     let subnets = subnets.filter(|own| request.mode == Mode::Overlay && own.contains(&address));
     for to in routes
@@ -320,12 +365,14 @@ fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &L
     }
 }
 
-/// Packets with [`MARK`] go on to the node's other rules, such as a VPN's.
+/// Returns a routing rule selector for packets from `pods` that do not have the bit [`MARK`].
+/// Marked packets continue to the node's other rules, such as a VPN's.
 pub fn unmarked_from(pods: IpNet) -> Selector {
     Selector::FromMarked(pods, Mark::without(MARK))
 }
 
-/// Everything from this source leaves by this link.
+/// Adds a routing rule and a default route that send all packets matching `source` to `gateway`
+/// through `link`.
 fn by_source(items: &mut Items, source: Selector, gateway: IpAddr, link: u32) {
     let everywhere = IpNet::new_assert(gateway, 0).trunc();
     items.insert(rule(FROM_POD, source, TABLES + link));
@@ -333,7 +380,8 @@ fn by_source(items: &mut Items, source: Selector, gateway: IpAddr, link: u32) {
 }
 
 fn via(items: &mut Items, to: IpNet, gateway: IpAddr, link: u32, (table, metric): (u32, u32)) {
-    // IPv6 refuses `onlink` if another link has a route to the gateway.
+    // For a global IPv6 gateway, add a direct route to it instead of using `onlink`. IPv6 rejects
+    // `onlink` if another interface has a route to the gateway.
     if matches!(gateway, IpAddr::V6(gateway) if !gateway.is_unicast_link_local()) {
         items.insert(on_link(gateway.into(), link, table, metric));
     }
@@ -364,7 +412,8 @@ pub fn rule(priority: u32, selector: Selector, table: u32) -> Item {
     }
 }
 
-/// Usable at once, and configured by nobody else.
+/// Adds the sysctls that enable IPv6 on an interface. Duplicate address detection is off, so
+/// addresses are usable immediately, and router advertisements are ignored.
 pub fn enable_ipv6(items: &mut Items, link: &Link) {
     items.extend(
         ["accept_dad", "accept_ra", "disable_ipv6"]
@@ -372,7 +421,8 @@ pub fn enable_ipv6(items: &mut Items, link: &Link) {
     );
 }
 
-/// IPv4 looks at the input link's own setting, which sysctl files may have turned off.
+/// Adds the sysctls that enable forwarding. For IPv4, the interface's own setting is set too,
+/// because the kernel checks that of the input interface, and sysctl files may have turned it off.
 pub fn forwarding(items: &mut Items, is_ipv6: bool, link: &Link) {
     match is_ipv6 {
         true => items.extend([set("ipv6/conf", "all", "forwarding", "1")]),
@@ -395,7 +445,9 @@ pub fn is_like(one: IpAddr, other: IpAddr) -> bool {
 }
 
 impl Request {
-    /// Whether the item draws the packets of a guest that may still run on another node.
+    /// Returns true if `item` must not be installed yet. The pod is the target of a live migration,
+    /// and the item would attract traffic for a virtual machine that may still be running on
+    /// another node.
     pub(crate) fn defers(&self, item: &Item) -> bool {
         self.is_standby && self.ips().any(|address| item.is_for(address))
     }

@@ -1,4 +1,5 @@
-//! Checks the node for a first pod of Berth's, while another plugin still serves it.
+//! Checks whether a node is ready for its first Berth pod, while another CNI plugin is still in use
+//! there.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -11,27 +12,31 @@ use crate::kernel::Kernel;
 use crate::model::settings::overlap;
 use crate::{DEVICE, Error, Host, Mode, Settings, Uplink};
 
-/// A plugin that shows no range so long after the boot counts as gone.
+/// How long after a boot to wait for the other CNI plugin to set up its address range. After that,
+/// the plugin is assumed to be gone.
 const STARTS_WITHIN_MS: u64 = 180_000;
 const UPGRADE: &str = "helm upgrade berth deploy/chart --namespace berth --reuse-values";
 
-/// A routed or overlay pod, as the servers and the CNI configuration would make it.
+/// Describes a routed or overlay pod as the servers and the CNI configuration would create it, so
+/// that the node can be checked in advance.
 #[derive(Debug)]
 pub struct FirstPod {
-    /// The subnets that its addresses may come from.
+    /// The subnets from which the pod's addresses may be allocated.
     pub subnets: Vec<IpNet>,
-    /// The subnets whose settings allow them to lie in a network of the node.
+    /// The subnets whose settings allow them to lie inside one of the node's networks.
     pub shared: BTreeSet<IpNet>,
-    /// The ranges that pods reach through their node, such as the Services'.
+    /// The ranges that pods reach through their node, such as the Service CIDR.
     pub node_cidrs: Vec<IpNet>,
-    /// The configured MTU; none = the largest possible.
+    /// The configured MTU, or `None` to use the largest possible one.
     pub mtu: Option<u32>,
-    /// The configured uplink; none = the agent's.
+    /// The uplink from the CNI configuration, or `None` to use the agent's.
     pub uplink: Option<String>,
 }
 
 impl FirstPod {
-    /// Runs an ADD's checks, and refuses the other plugin's ranges. Returns the pod's MTU. Blocks, and changes nothing.
+    /// Runs the checks that a CNI ADD would run, and also rejects subnets that overlap the other
+    /// plugin's ranges. Returns the MTU that the pod would get. This call blocks, and changes
+    /// nothing.
     pub fn check(&self, host: &Host, settings: &Settings, uptime_ms: u64) -> Result<u32, Error> {
         let other = OtherPlugin::read(host, &self.subnets)?;
         check_started(&other, uptime_ms)?;
@@ -83,7 +88,8 @@ impl FirstPod {
             };
             let theirs = IpNet::aggregate(&[&estimate[..], beside].concat());
             let used = [&theirs[..], &self.subnets, &self.node_cidrs, lans].concat();
-            // The servers look for this message's first words, to hold the other nodes back.
+            // Do not change the first words of this message. The servers match them, and then keep
+            // the other nodes from switching to Berth.
             let remedy = remedy(subnet, &self.subnets, &theirs, &used);
             return Err(Error::Config(format!(
                 "the subnet {subnet} overlaps {range}. Check these ranges against your network, and {remedy}"
@@ -108,7 +114,8 @@ fn check_started(other: &OtherPlugin, uptime_ms: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// The command that replaces the `refused` subnet. Helm replaces a list as a whole, so the command has both families.
+/// Returns instructions for replacing the `refused` subnet with a free range. The Helm command sets
+/// both IP families, because Helm replaces a list as a whole.
 fn remedy(refused: IpNet, subnets: &[IpNet], theirs: &[IpNet], used: &[IpNet]) -> String {
     let mut command = upgrade(theirs);
     for &subnet in subnets {

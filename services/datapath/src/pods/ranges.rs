@@ -1,4 +1,5 @@
-//! Tells pods' addresses from other hosts'. Most subnets hold only pods, but a range of a LAN is shared with that LAN's hosts. Pure.
+//! Distinguishes pod addresses from those of other hosts. Most subnets contain only pods, but a
+//! subnet that is part of a LAN is shared with that LAN's hosts. This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,24 +14,25 @@ use crate::model::settings::overlap;
 use crate::pods::plan::is_like;
 use crate::{Announce, ClusterState, NodeNetworks, Settings};
 
-/// The nftables sets of [`PodRanges::pods`], for IPv4 and for IPv6.
+/// The names of the IPv4 and IPv6 nftables sets that hold the addresses in [`PodRanges::pods`].
 const PODS: [&str; 2] = ["lan_pods4", "lan_pods6"];
 
-/// Where pods' addresses are.
+/// Describes which addresses belong to pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodRanges {
-    /// The subnets that only pods use.
+    /// The subnets that contain only pods.
     pub exclusive: BTreeSet<IpNet>,
-    /// The subnets in which other hosts may live too.
+    /// The subnets that may contain other hosts as well as pods.
     pub shared: BTreeSet<IpNet>,
-    /// The pods in `shared`.
+    /// The addresses of the pods in the `shared` subnets.
     pub(crate) pods: BTreeSet<IpAddr>,
-    /// The nodes, routers and servers in `shared`. They count as hosts even if the ledger gives their addresses away.
+    /// The addresses of the nodes, routers and servers in the `shared` subnets. They never count as
+    /// pods, even if the ledger assigns one of them to a pod.
     pub(crate) hosts: BTreeSet<IpAddr>,
 }
 
 impl PodRanges {
-    /// Of all subnets whose pods this node reaches.
+    /// Computes the ranges for all subnets whose pods this node can reach.
     pub fn new(state: &ClusterState, settings: &Settings, own: &NodeNetworks) -> Self {
         let mut subnets = settings.pod_cidrs.clone();
         subnets.extend(match settings.overlay {
@@ -50,7 +52,8 @@ impl PodRanges {
             let mut others = subnets
                 .iter()
                 .filter(|other| *other != subnet && is_like(other.addr(), subnet.addr()));
-            // Routed pods treat all of their only subnet alike, so nobody needs a list of them.
+            // If routed pods have only this subnet in its IP family, and no special settings apply,
+            // all its addresses are treated the same. No list of pods is needed then.
             if settings.overlay.is_none()
                 && settings.beside_cidrs.is_empty()
                 && state.outside.is_empty()
@@ -59,7 +62,9 @@ impl PodRanges {
                 return false;
             }
             let is_largest = others.all(|other| other.prefix_len() > subnet.prefix_len());
-            // An unreachable route over the API server's address would keep the operator from correcting the subnet.
+            // A subnet that contains the API server's cluster IP counts as shared, so that it gets
+            // no `unreachable` route. That route would keep the operator from reaching Kubernetes
+            // to correct the subnet.
             settings
                 .api_service_ip
                 .is_some_and(|ip| subnet.contains(&ip))
@@ -84,12 +89,12 @@ impl PodRanges {
         ranges
     }
 
-    /// Both kinds.
+    /// Returns all subnets, both exclusive and shared.
     pub fn subnets(&self) -> impl Iterator<Item = IpNet> {
         self.exclusive.union(&self.shared).copied()
     }
 
-    /// The shared subnets without a pod.
+    /// Returns the shared subnets that contain no pod.
     pub fn unused(&self) -> impl Iterator<Item = &IpNet> {
         self.shared.iter().filter(|subnet| {
             self.pods
@@ -99,7 +104,7 @@ impl PodRanges {
         })
     }
 
-    /// Whether the address is in a subnet that has other hosts too.
+    /// Returns true if `address` is in a subnet that contains other hosts as well as pods.
     pub fn is_shared(&self, address: IpAddr) -> bool {
         self.shared.iter().any(|subnet| subnet.contains(&address))
     }
@@ -112,7 +117,7 @@ impl PodRanges {
                 .any(|subnet| subnet.contains(&address))
     }
 
-    /// A pod of this node, which the servers' stream may not have yet.
+    /// Adds the address of a local pod, which the updates from the servers may not include yet.
     pub(crate) fn add_pod(&mut self, address: IpNet) {
         match self.is_shared(address.addr()) {
             true => self.pods.insert(address.addr()),
@@ -120,7 +125,8 @@ impl PodRanges {
         };
     }
 
-    /// One of these matches holds if the field has a pod's address. The table needs [`Self::sets`].
+    /// Returns alternative nftables matches, at least one of which holds if `field` contains a
+    /// pod's address. The table must also contain [`Self::sets`].
     pub(crate) fn matches(&self, is_ipv6: bool, field: Field) -> Vec<Step> {
         let subnets = self
             .exclusive
@@ -135,7 +141,7 @@ impl PodRanges {
             .collect()
     }
 
-    /// All of these hold if it has another host's.
+    /// Returns nftables matches that all hold if `field` does not contain a pod's address.
     pub(crate) fn mismatches(&self, is_ipv6: bool, field: Field) -> Vec<Step> {
         self.matches(is_ipv6, field)
             .into_iter()
@@ -143,7 +149,7 @@ impl PodRanges {
             .collect()
     }
 
-    /// All of these hold if the field has the address of a pod in this subnet.
+    /// Returns nftables matches that all hold if `field` contains the address of a pod in `subnet`.
     pub(crate) fn matches_in(&self, subnet: IpNet, field: Field) -> Vec<Step> {
         let is_ipv6 = subnet.addr().is_ipv6();
         let mut steps = vec![Step::family(is_ipv6), field.is_within(subnet)];
@@ -153,7 +159,7 @@ impl PodRanges {
         steps
     }
 
-    /// Matches a pod in a shared subnet.
+    /// Returns the nftables match for an address that is listed as a pod in a shared subnet.
     pub(crate) fn is_listed(is_ipv6: bool, field: Field) -> Step {
         field.is_in(PODS[usize::from(is_ipv6)])
     }
@@ -180,7 +186,8 @@ impl PodRanges {
     }
 }
 
-/// Those of the overlay's networks. Routers may send an announced subnet's packets before its first pod.
+/// Returns the subnets that the overlay carries. An announced subnet is included even before it has
+/// any pods, because routers may already send its packets.
 pub fn overlay_subnets(state: &ClusterState, settings: &Settings) -> Vec<IpNet> {
     let carried = state.subnets.iter().filter(|(subnet, networks)| {
         settings.carries(**subnet, networks)
@@ -189,7 +196,8 @@ pub fn overlay_subnets(state: &ClusterState, settings: &Settings) -> Vec<IpNet> 
     carried.map(|(subnet, _)| *subnet).collect()
 }
 
-/// The subnets of routed pods that `--pod-cidr` does not name. They are known by their CNI network, or by their settings.
+/// Returns the subnets of routed pods that `--pod-cidr` does not list. Such a subnet is recognised
+/// by sharing a CNI network with a listed one, or by having settings for outside hosts.
 fn later_subnets(state: &ClusterState, settings: &Settings) -> Vec<IpNet> {
     let (named, mut later): (Vec<_>, Vec<_>) = state.subnets.iter().partition(|(subnet, _)| {
         settings
@@ -207,8 +215,9 @@ fn later_subnets(state: &ClusterState, settings: &Settings) -> Vec<IpNet> {
     later.into_iter().map(|(subnet, _)| *subnet).collect()
 }
 
-/// An address from DHCPv6 does not show its network, so this assumes a /64. The guess is not applied to the largest subnet, which is
-/// the cluster's own pod network.
+/// Returns true if `subnet` lies in the /64 around one of the nodes' IPv6 addresses. The /64 is a
+/// guess, because an address from DHCPv6 does not show its network's size. The caller does not
+/// apply this to the largest subnet, which is the cluster's own pod network.
 fn is_in_nodes_prefix(subnet: IpNet, state: &ClusterState) -> bool {
     let mut nodes = state.node_addresses().filter(IpAddr::is_ipv6);
     nodes.any(|node| IpNet::new_assert(node, 64).contains(&subnet))

@@ -1,7 +1,8 @@
-//! Keeps a pod's address on its calls to cluster IPs. Pure.
+//! Preserves a pod's source address on connections to cluster IPs. This module does no I/O.
 //!
-//! kube-proxy masquerades callers outside its `--cluster-cidr`, and everybody with `--masquerade-all`. The policies of a backend on another
-//! node would then judge the caller's node, and a VPC would apply the node's security groups.
+//! kube-proxy masquerades clients outside its `--cluster-cidr`, and all clients if
+//! `--masquerade-all` is set. The NetworkPolicies of a backend on another node would then see the
+//! client's node instead of the client, and a VPC would apply the node's security groups.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +13,12 @@ use crate::kernel::nftables::{Chain, Field, Hook, Rule, Step};
 use crate::pods::netfilter::{DNAT, POD_LINKS, SIDE_LINKS, veth_names};
 use crate::{PodRanges, Request};
 
-/// kube-proxy's default mark for the first packet of a connection that it will masquerade.
+/// The mark that kube-proxy sets by default on the first packet of a connection that it will
+/// masquerade.
 pub const KUBE_PROXY_MARK: u32 = 0x4000;
 
-/// For routed and overlay pods. Only pods in their own subnets or among `peers` are known to have a route back.
+/// Builds the chains for routed and overlay pods. The source is preserved only for backends in the
+/// clients' own subnets or in `peers`, because only those are known to have a route back.
 pub fn to_pods(callers: &[&Request], mut peers: PodRanges, service_cidrs: &[IpNet]) -> Vec<Chain> {
     for own in callers.iter().flat_map(|one| &one.addresses) {
         peers.add_pod(own.address);
@@ -34,13 +37,16 @@ pub fn to_pods(callers: &[&Request], mut peers: PodRanges, service_cidrs: &[IpNe
     chains(all, remote)
 }
 
-/// For pods on shared ENIs, whose node does not know the other vSwitches. The VPC routes every answer.
+/// Builds the chains for pods on shared ENIs. The source is preserved for every backend, because
+/// the node does not know the other vSwitches, and the VPC can route any reply.
 pub fn to_anywhere(callers: &[&Request], service_cidrs: &[IpNet]) -> Vec<Chain> {
     let (mut all, mut remote) = (Vec::new(), Vec::new());
     for is_ipv6 in [false, true] {
         for mut call in calls(callers, service_cidrs, is_ipv6) {
             all.push(call.clone());
-            // Unmarked packets are left to `ipMasq` and other masquerading. Those with Berth's mark have missed the pod's ENI.
+            // Preserve the source only if another program has marked the packet. Unmarked packets
+            // are left to `ipMasq` and other masquerading. Packets with Berth's own mark are not
+            // routed through the pod's ENI, so they must be masqueraded.
             call.extend([
                 Field::ConnectionStatus.has_any(DNAT),
                 Field::Mark.has_any(!MARK),
@@ -56,12 +62,14 @@ fn chains(calls: Vec<Vec<Step>>, late_rules: Vec<Rule>) -> Vec<Chain> {
     if calls.is_empty() {
         return Vec::new();
     }
-    // IPVS chooses the backend after prerouting, and kube-proxy may have another mark. So this comes just before its masquerading.
+    // Add a second chain just before kube-proxy's masquerading. The prerouting chain is not always
+    // enough, because IPVS chooses the backend later, and kube-proxy may use a different mark.
     let late = Chain::nat("service_source_late", Hook::Postrouting, 99, late_rules);
     vec![unmark(calls), late]
 }
 
-/// The matches for calls to cluster IPs. If the Service CIDRs are not known, they match every destination.
+/// Returns the nftables matches for connections from these pods to cluster IPs. If the Service
+/// CIDRs are unknown, they match every destination.
 fn calls(callers: &[&Request], service_cidrs: &[IpNet], is_ipv6: bool) -> Vec<Vec<Step>> {
     if callers.is_empty() {
         return Vec::new();
@@ -69,7 +77,8 @@ fn calls(callers: &[&Request], service_cidrs: &[IpNet], is_ipv6: bool) -> Vec<Ve
     let routes = callers.iter().flat_map(|one| &one.routes);
     let cidrs = routes.filter(|route| route.via_node).map(|route| route.to);
     let cidrs = cidrs.chain(service_cidrs.iter().map(IpNet::trunc));
-    // A single address is that of a node-local DNS cache.
+    // Leave out single addresses. Such a route is for a node-local DNS cache, and not for a Service
+    // CIDR.
     let cidrs =
         cidrs.filter(|to| to.addr().is_ipv6() == is_ipv6 && to.prefix_len() < to.max_prefix_len());
     let dialed = |cidr| Some(Field::OriginalDestination { is_ipv6 }.is_within(cidr));
@@ -88,7 +97,9 @@ fn calls(callers: &[&Request], service_cidrs: &[IpNet], is_ipv6: bool) -> Vec<Ve
     all.collect()
 }
 
-/// Behind DNAT, and before the mark chooses a shared pod's route. A pod that is led to itself needs the masquerading.
+/// Builds the chain that removes kube-proxy's masquerade mark. It runs after DNAT, and before the
+/// mark affects the route of a pod on a shared ENI. Hairpin connections keep the mark, because they
+/// need masquerading.
 fn unmark(calls: Vec<Vec<Step>>) -> Chain {
     let others = [
         !Field::Mark.has_any(KUBE_PROXY_MARK),
@@ -102,7 +113,8 @@ fn unmark(calls: Vec<Vec<Step>>) -> Chain {
     Chain::filter("service_source", Hook::Prerouting, -95, rules)
 }
 
-/// With the mark, kube-proxy would masquerade the tunnel's own packet.
+/// Builds the rule that preserves the source of matching connections that leave the node. It also
+/// removes kube-proxy's mark, or kube-proxy would masquerade the outer VXLAN packet.
 fn keep_source(call: &[Step], is_ipv6: bool) -> Rule {
     let steps = [
         !Field::OutputName.is_named(POD_LINKS),

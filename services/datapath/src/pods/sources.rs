@@ -1,5 +1,6 @@
-//! The table `inet berth-sources`, which keeps a pod from sending with another pod's address. rp_filter is loose on many hosts, and
-//! IPv6 has none. Pure.
+//! Builds the nftables table `inet berth-sources`, which keeps a pod from sending packets with
+//! another pod's address. `rp_filter` is not enough, because it is loose on many hosts and does not
+//! exist for IPv6. This module does no I/O.
 
 use std::net::IpAddr;
 
@@ -10,25 +11,31 @@ use crate::pods::detour;
 use crate::pods::links::POD_GROUP;
 use crate::pods::netfilter::{SIDE_LINKS, veth_names};
 
-/// The links of the pods of Flannel, kube-router, kubenet, Weave Net, Calico and the plugin `ptp`. Cilium checks sources itself.
+/// The names of the pod interfaces and bridges of Flannel, kube-router, kubenet, Weave Net, Calico
+/// and the `ptp` plugin. Cilium is not listed, because it checks source addresses itself.
 const OTHER_POD_LINKS: [&str; 6] = ["cni0", "kube-bridge", "cbr0", "weave", "cali*", "veth*"];
-/// The chain for the packets of Berth's pods whose source has no route back to their link.
+/// The name of the chain that handles packets from Berth's pods whose source address has no route
+/// back through their interface.
 const NO_PATH: &str = "without_path";
-/// The chain that drops Berth's addresses only. Other sources may be those of a pod that is a router.
+/// The name of the chain that drops a spoofed packet only if its source is in Berth's pod ranges.
+/// Other sources are allowed, because the pod may be a router.
 const OURS: &str = "berth_addresses";
 
-/// The node's pods and settings, from which the table is built.
+/// The node's pods and settings, from which the anti-spoofing table is built.
 pub struct SourceCheck<'a> {
     pub requests: &'a [&'a Request],
-    /// Berth's pods on all nodes.
+    /// The address ranges of Berth's pods on all nodes.
     pub ranges: PodRanges,
     pub has_overlay: bool,
     pub has_side_links: bool,
-    /// An announced subnet may have a routing table of its own. nftables' IPv6 lookup does not follow the `throw` routes in it.
+    /// True if any subnet is announced by ARP, ND or BGP. Such a subnet may have its own routing
+    /// table, and the IPv6 route lookup in nftables does not follow the `throw` routes in that
+    /// table.
     pub has_announced: bool,
-    /// A pod runs whose record was lost, in any mode.
+    /// True if a pod is running whose record was lost. That pod may be in any network mode.
     pub has_unrecorded: bool,
-    /// Policies may allow any address, so Berth's pods may use only their own.
+    /// True if NetworkPolicies are enforced. A policy may allow any address, so Berth's pods must
+    /// not use any source address but their own.
     pub has_policies: bool,
     pub has_other_network: bool,
 }
@@ -38,7 +45,7 @@ pub fn id() -> TableId {
 }
 
 impl SourceCheck<'_> {
-    /// Without chains on a node that needs none.
+    /// Builds the anti-spoofing table. It has no chains if the node needs no source checks.
     pub fn table(mut self) -> Table {
         for own in self.requests.iter().flat_map(|one| &one.addresses) {
             self.ranges.add_pod(own.address);
@@ -48,7 +55,7 @@ impl SourceCheck<'_> {
         if rules.is_empty() {
             return table;
         }
-        // It runs between connection tracking and DNAT.
+        // Priority -150 makes this chain run after connection tracking and before DNAT.
         let first = Chain::filter("sources", Hook::Prerouting, -150, rules);
         table.chains.push(first);
         if self.has_other_modes() {
@@ -96,7 +103,9 @@ impl SourceCheck<'_> {
         rules
     }
 
-    /// Accepts the pods' own addresses that the kernel finds no way back to, and judges the rest.
+    /// Builds the rules for packets whose source has no route back through their interface. They
+    /// accept a pod's own addresses in the cases where that is legitimate, and check or drop the
+    /// rest.
     fn without_path(&self) -> Vec<Rule> {
         let mut requests = self.requests.to_vec();
         requests.sort_by_key(|one| &one.owner);
@@ -111,7 +120,8 @@ impl SourceCheck<'_> {
                         .filter(|ip| ip.is_ipv6() && self.has_announced),
                 );
                 if sandbox.len() > 1 && !self.has_policies {
-                    // A pod with several interfaces may answer from one's address through another.
+                    // Accept all of the sandbox's addresses on each of its interfaces. A pod with
+                    // several interfaces may reply from one interface's address through another.
                     own = Vec::from_iter(sandbox.iter().flat_map(|one| one.ips()));
                 }
                 if let Some((link, _)) = request.node_link() {

@@ -1,4 +1,4 @@
-//! Checks a request against the node and the pod before anything is changed.
+//! Validates a request against the node and the pod before anything is changed.
 
 use ipnet::IpNet;
 use rustix::io::Errno;
@@ -9,7 +9,8 @@ use crate::model::error::During;
 use crate::model::settings;
 use crate::{DEVICE, Error, Settings, Uplink};
 
-/// The pod's namespace, in which none of these names is in use.
+/// Opens the pod's network namespace, and checks that it has no interface with any of the given
+/// `names`.
 pub fn sandbox(path: &str, names: &[&str]) -> Result<Namespace, Error> {
     let refused = |why: &str| Error::Sandbox(format!("CNI_NETNS is {path:?}, which {why}"));
     let namespace = Namespace::at(path).map_err(|error| {
@@ -46,7 +47,7 @@ pub fn sandbox(path: &str, names: &[&str]) -> Result<Namespace, Error> {
     }
 }
 
-/// What an overlay pod needs of the agent's settings.
+/// Checks that the agent's settings support a pod in overlay mode.
 pub fn check_overlay(request: &Request, settings: &Settings) -> Result<(), Error> {
     let (name, refuse) = (&request.network, |why| Err(Error::Config(why)));
     let is_carried =
@@ -96,7 +97,9 @@ pub fn accept(
     })
 }
 
-/// With the name of the link that sets the limit. Further ENIs come with 1,500 bytes, and are raised to the node's MTU.
+/// Returns the name of the interface that limits the pod's MTU, and the largest MTU that it allows.
+/// Secondary ENIs start with an MTU of 1500, but can be raised to the uplink's MTU if their driver
+/// supports it.
 fn largest_mtu<'a>(request: &Request, uplink: &'a Uplink, eni: Option<&'a Link>) -> (&'a str, u32) {
     match eni {
         Some(eni) => (&eni.name, eni.mtu.max(uplink.link.mtu.min(eni.max_mtu))),
@@ -133,7 +136,9 @@ pub fn mtu(
     Ok(mtu)
 }
 
-/// `may_share`: the subnet may lie inside a network of the node.
+/// Checks that the pod's addresses and subnets do not conflict with the node's addresses, its
+/// networks or `node_cidrs`. If `may_share` is true, a subnet may lie inside one of the node's
+/// networks.
 pub fn check_subnets(
     kernel: &mut Kernel,
     request: &Request,
@@ -170,7 +175,8 @@ pub fn check_subnets(
     Ok(())
 }
 
-/// A pod's way into the network, which decides the node's networks that its subnet may overlap.
+/// Describes how a pod is connected, which determines which of the node's networks its subnet may
+/// overlap.
 pub struct Placement<'a> {
     pub mode: Mode,
     pub uplink: &'a Link,
@@ -189,14 +195,16 @@ impl Placement<'_> {
         let mut is_meant = |link: u32, own: IpNet| match self.mode {
             _ if self.may_share && own.contains(&subnet) => true,
             Mode::Routed => self.is_uplink_named && link == uplink.index,
-            // The bridge of the node's earlier plugin, during a move to the overlay.
+            // Allow an overlap with the bridge of the node's previous CNI plugin, which exists
+            // during a migration to the overlay.
             Mode::Overlay => {
                 let found = kernel.link_at(link).ok().flatten();
                 link != uplink.index
                     && own.trunc() == subnet
                     && found.is_some_and(|link| link.is_bridge)
             }
-            // Nodes and pods may share a vSwitch.
+            // With ENIs, nodes and pods may share a vSwitch, so allow a network that is exactly the
+            // subnet.
             _ => own.trunc() == subnet,
         };
         if let Some((link, own)) = networks
@@ -225,7 +233,8 @@ impl Placement<'_> {
     }
 }
 
-/// A single address is no network.
+/// Returns true if the node's network `own` overlaps `subnet`. A /32 or /128 address does not count
+/// as a network.
 pub fn overlap(own: IpNet, subnet: IpNet) -> bool {
     own.prefix_len() < own.max_prefix_len() && settings::overlap(own, subnet)
 }
