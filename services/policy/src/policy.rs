@@ -1,4 +1,5 @@
-//! One NetworkPolicy, checked and flattened. A part that cannot be understood allows nothing.
+//! Validates a NetworkPolicy, and flattens its rules into a list of clauses. Any part that is
+//! invalid allows no traffic.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,39 +12,44 @@ use crate::rules::GroupCache;
 use crate::selector::Selector;
 use crate::sets::{Scope, SetDefinition, SetKey};
 
-/// Peers, prefixes and port ranges that one pod may have per direction. Its rules then fit one message.
+/// The maximum number of peers, prefixes and port ranges that one pod can have in each direction.
+/// The limit ensures that a pod's rules fit into one message.
 pub const ENTRIES_MAX: usize = 20_000;
+/// The maximum number of invalid peers and ports that are reported for one policy.
 const PROBLEMS_MAX: usize = 5;
 
-/// Seen from the pod that a policy selects.
+/// The direction of a connection, from the point of view of the pod that a policy selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// Connections to it.
+    /// Connections that the pod accepts.
     Ingress,
-    /// Connections that it opens.
+    /// Connections that the pod opens.
     Egress,
 }
 
-/// A NetworkPolicy. It prints as "NAMESPACE/NAME".
+/// A validated NetworkPolicy. It is displayed as "NAMESPACE/NAME".
 #[derive(Clone, Debug, PartialEq)]
 pub struct Policy {
-    /// It selects only pods there.
+    /// The policy's namespace. The policy selects only pods in this namespace.
     pub namespace: String,
     /// The policy's name within its namespace.
     pub name: String,
-    /// The first few parts that cannot be enforced, and what happens instead.
+    /// Messages about the first few parts of the policy that cannot be enforced. Each also explains
+    /// what happens instead.
     pub problems: Vec<String>,
     pub(crate) pods: Selector,
-    /// By direction. None = it does not restrict that one.
+    /// The policy's clauses for ingress and for egress. An entry is `None` if the policy does not
+    /// restrict that direction.
     clauses: [Option<Vec<Clause>>; 2],
     entries: [usize; 2],
     pub(crate) groups: [GroupCache; 2],
 }
 
-/// One peer of a rule, with the rule's numeric ports or with one of its named ports.
+/// One peer of a NetworkPolicy rule, combined with either the rule's numeric ports or one of its
+/// named ports.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Clause {
-    /// Counted from 1.
+    /// The number of the rule that this clause comes from, counted from 1.
     pub rule: u32,
     pub peer: Peer,
     pub ports: Ports,
@@ -58,14 +64,15 @@ pub(crate) enum Peer {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Ports {
-    /// Of every protocol.
+    /// All ports of every protocol.
     All,
     Ranges(Arc<[Range]>),
-    /// A port of the selected pod. In egress rules, the peer's set has the numbers instead.
+    /// A named port of the selected pod. This occurs only in ingress rules. For an egress rule, the
+    /// port numbers are stored in the peer set instead.
     Named(IpProtocol, String),
 }
 
-/// Ports of one protocol; both ends belong to the range.
+/// An inclusive range of ports for one protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Range {
     pub protocol: IpProtocol,
@@ -74,12 +81,13 @@ pub(crate) struct Range {
 }
 
 impl Direction {
-    /// Ingress and egress, for code that treats them alike.
+    /// Both directions, for code that handles ingress and egress in the same way.
     pub const ALL: [Self; 2] = [Self::Ingress, Self::Egress];
 }
 
 impl Policy {
-    /// Never fails: see `problems`.
+    /// Converts a NetworkPolicy as reported from Kubernetes. This never fails: invalid parts allow
+    /// no traffic, and are listed in `problems`.
     pub fn new(fact: &NetworkPolicyFact) -> Self {
         let (pods, unclear) = Selector::lenient(fact.pods.as_ref());
         let mut policy = Self {
@@ -106,19 +114,20 @@ impl Policy {
         policy
     }
 
-    /// Whether it restricts any pod in this direction.
+    /// Returns true if the policy restricts the pods that it selects in this direction.
     pub fn restricts(&self, direction: Direction) -> bool {
         self.clauses[direction as usize].is_some()
     }
 
-    /// Whether it restricts this pod in this direction.
+    /// Returns true if the policy selects `pod` and restricts it in this direction.
     pub fn selects(&self, pod: &Pod, direction: Direction) -> bool {
         self.restricts(direction)
             && self.pods.matches(&pod.labels)
             && self.namespace == pod.namespace
     }
 
-    /// What it adds to each selected pod's [`ENTRIES_MAX`].
+    /// Returns how many entries this policy counts towards the [`ENTRIES_MAX`] limit of each pod
+    /// that it selects.
     pub fn entries(&self, direction: Direction) -> usize {
         self.entries[direction as usize]
     }
@@ -181,7 +190,8 @@ impl Clause {
         }
     }
 
-    /// The address blocks of a rule share their ports, so those count only with the first block.
+    /// Returns how many entries this clause counts towards the per-pod limit. The IP blocks of one
+    /// rule share their ports, so those ports are counted only for the first block.
     fn entries(&self, ports_of_blocks: &mut Vec<Ports>) -> usize {
         let ports = match &self.ports {
             Ports::Ranges(ranges) => ranges.len(),
@@ -199,7 +209,8 @@ impl Clause {
 }
 
 impl Ports {
-    /// For the pod that the policy selects. None = every protocol and port.
+    /// Returns the port ranges, with a named port resolved for the selected `pod`. Returns `None`
+    /// if all protocols and ports are allowed.
     pub fn ranges(&self, pod: &Pod) -> Option<Vec<Range>> {
         match self {
             Self::All => None,
@@ -230,7 +241,8 @@ impl Range {
     }
 }
 
-/// An empty list means everybody; a list of which nothing is understood means nobody.
+/// Converts a rule's list of peers. An empty list matches every peer. Invalid entries are skipped
+/// and added to `problems`, so a list with only invalid entries matches no peer.
 fn peers(namespace: &str, listed: &[PolicyPeer], problems: &mut Vec<String>) -> Vec<Peer> {
     if listed.is_empty() {
         return vec![Peer::Any];
@@ -275,7 +287,8 @@ fn peer(namespace: &str, peer: &PolicyPeer, prefixes_max: usize) -> Result<Peer,
     })))
 }
 
-/// Empty lists mean the same as for [`peers`].
+/// Converts a rule's list of ports. An empty list matches every port. Invalid entries are skipped
+/// and added to `problems`, so a list with only invalid entries matches no port.
 fn ports(listed: &[PolicyPort], problems: &mut Vec<String>) -> Vec<Ports> {
     if listed.is_empty() {
         return vec![Ports::All];

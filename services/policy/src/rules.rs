@@ -1,4 +1,4 @@
-//! What all policies that select a pod add up to.
+//! Combines all NetworkPolicies that select a pod into that pod's rules.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -10,28 +10,31 @@ use crate::pod_policy::{RuleGroup, Rules};
 use crate::policy::{Clause, Direction, ENTRIES_MAX, Peer, Policy, Ports, Range};
 use crate::sets::SetKey;
 
-/// A policy with so many entries has a group of its own. Shorter ones are merged, which gives the kernel fewer rules.
+/// The number of entries from which a policy gets its own rule group, which pods can share. Shorter
+/// policies are merged, so that the kernel has fewer rules to check.
 const LONG_ENTRIES: usize = 64;
 
-/// The groups that one direction of a long policy has been compiled to, while any pod has them.
+/// Caches the rule groups that were compiled from one direction of a long policy. A group stays
+/// cached for as long as some pod uses it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupCache(Arc<Mutex<HashMap<Variant, Weak<RuleGroup>>>>);
 
-/// All that makes one policy's rules differ between pods.
+/// The cache key for a compiled policy. It holds everything that can make the policy's rules differ
+/// between pods.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 struct Variant {
     named_ports: Vec<Option<Vec<Range>>>,
     set_ids: Vec<u64>,
 }
 
-/// A cache is no part of its policy's value.
+/// All caches compare as equal, so that a cache does not affect whether two policies are equal.
 impl PartialEq for GroupCache {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-/// The policies that select a pod in one direction, in the order of their names.
+/// The policies that select one pod in one direction, sorted by name.
 pub struct Selection<'a> {
     pod: &'a Pod,
     direction: Direction,
@@ -54,7 +57,8 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// Those whose rules the pod has room for. The others only isolate it.
+    /// Returns the policies whose rules fit within the pod's limit on entries. The remaining
+    /// policies still isolate the pod, but allow no traffic.
     fn fitting(&self) -> &[&'a Policy] {
         let mut entries = 0;
         let fits = |policy: &&&Policy| {
@@ -72,7 +76,8 @@ impl<'a> Selection<'a> {
         })
     }
 
-    /// None if no policy selects the pod. `set_id` is called for each set that the rules name.
+    /// Compiles the selected policies into the pod's rules. Returns `None` if no policy selects the
+    /// pod. `set_id` is called to get the ID of each peer set that the rules refer to.
     pub fn compile(&self, mut set_id: impl FnMut(&SetKey) -> u64) -> Option<Rules> {
         self.policies.first()?;
         let allows_all = |clause: &Clause| clause.peer == Peer::Any && clause.ports == Ports::All;
@@ -119,18 +124,21 @@ impl<'a> Selection<'a> {
         group
     }
 
-    /// One rule for each peer set, and one for all address blocks that have the same ports.
+    /// Merges clauses into one rule for each peer set, and one rule for each group of IP blocks
+    /// with the same ports.
     fn merge<'c>(
         &self,
         clauses: impl Iterator<Item = &'c Clause>,
         mut set_id: impl FnMut(&SetKey) -> u64,
     ) -> Vec<PeerRule> {
-        // No ranges = every protocol and port. No set = every peer.
+        // In these maps, `None` for the ranges means every protocol and port, and `None` for the
+        // set means every peer.
         let mut ports_by_set = BTreeMap::<Option<&SetKey>, Option<Vec<Range>>>::new();
         let mut blocks_by_ports = BTreeMap::<Option<Vec<Range>>, Vec<String>>::new();
         for clause in clauses {
             let ranges = clause.ports.ranges(self.pod);
-            // A port name that the pod lacks leaves no range, which on the wire would mean every port.
+            // Skip a clause whose named port the pod does not have. It has no ranges, and an empty
+            // list in the protobuf message would allow every port.
             if ranges.as_ref().is_some_and(Vec::is_empty) {
                 continue;
             }
@@ -161,7 +169,8 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// The policies that allow this pod nothing, because those before them have used up its [`ENTRIES_MAX`].
+/// Returns the policies whose rules are ignored for this pod, because the policies before them have
+/// used up its [`ENTRIES_MAX`] limit.
 pub fn truncated<'a>(
     policies: &'a [Policy],
     pod: &'a Pod,
@@ -171,7 +180,7 @@ pub fn truncated<'a>(
     selection.policies[selection.fitting().len()..].to_vec()
 }
 
-/// Ascending, and neither overlapping nor adjacent.
+/// Sorts port ranges, and merges those that overlap or are adjacent.
 fn merge_ranges(mut ranges: Vec<Range>) -> Vec<PortRange> {
     ranges.sort_unstable();
     ranges.dedup_by(|next, kept| {

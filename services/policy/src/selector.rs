@@ -1,4 +1,5 @@
-//! Label selectors, in a form that is the same however a policy orders or repeats their parts.
+//! Label selectors in a canonical form, which does not depend on the order or repetition of their
+//! requirements.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,23 +8,24 @@ use berth_proto::v1::{PolicyRequirement, PolicySelector};
 
 use crate::pod::Labels;
 
-/// Kubernetes gives every namespace this label, with its name.
+/// The label that Kubernetes puts on every namespace, with the namespace's name as its value.
 pub const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
 
-/// The default matches everything.
+/// A label selector. The default value has no requirements, so it matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Selector(Vec<Requirement>);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Requirement {
     key: String,
-    /// Empty = any value.
+    /// The label values to match. An empty set matches any value.
     values: BTreeSet<String>,
     is_negated: bool,
 }
 
 impl Selector {
-    /// The requirements that can be understood, and what is wrong with the first other one.
+    /// Converts a selector, skipping invalid requirements. Also returns the error for the first
+    /// invalid requirement, if there is one.
     pub fn lenient(selector: Option<&PolicySelector>) -> (Self, Option<String>) {
         let (mut requirements, mut problem) = (BTreeSet::new(), None);
         for requirement in selector.iter().flat_map(|one| &one.requirements) {
@@ -45,7 +47,8 @@ impl Selector {
         self.0.iter().all(|one| one.holds(value(&one.key)))
     }
 
-    /// A key that every match has, with one of these values.
+    /// Returns a label key and a set of values, such that every matching object has that label with
+    /// one of those values. Returns `None` if the selector has no such requirement.
     pub fn required_label(&self) -> Option<(&str, &BTreeSet<String>)> {
         let found = self
             .0
@@ -54,7 +57,8 @@ impl Selector {
         Some((&found.key, &found.values))
     }
 
-    /// Without `labels` only the name is known. A requirement on any other label then fails, even `NotIn`.
+    /// Returns true if the selector matches a namespace. If `labels` is `None`, only the
+    /// namespace's name is known. Any requirement on another label then fails, even `NotIn`.
     pub fn matches_namespace(&self, name: &str, labels: Option<&Labels>) -> bool {
         self.0.iter().all(|one| match labels {
             _ if one.key == NAMESPACE_NAME => one.holds(Some(name)),
@@ -103,7 +107,7 @@ impl Requirement {
     }
 }
 
-/// Labels as `kubectl` shows them: "app=web,tier=front".
+/// Formats labels for a message, as in "labels app=web,tier=front".
 pub struct Shown<'a>(pub &'a Labels);
 
 impl fmt::Display for Shown<'_> {

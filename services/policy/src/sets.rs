@@ -1,4 +1,5 @@
-//! The peer sets that watchers use.
+//! Maintains the peer sets that watching nodes use. A peer set holds the addresses of the pods that
+//! a NetworkPolicy selector matches.
 
 mod set;
 
@@ -17,16 +18,18 @@ use crate::selector::Selector;
 use crate::watcher::WatcherId;
 use set::Set;
 
-/// A watcher that has missed more changes than this looks at all its sets.
+/// The number of recent peer set changes to remember. A watcher that has missed more changes than
+/// this must check all of its sets.
 const RECENT_MAX: usize = 256;
 
-/// Which addresses a set has.
+/// Defines which pod addresses belong to a peer set.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SetDefinition {
     pub scope: Scope,
     pub pods: Selector,
     pub within: Option<Blocks>,
-    /// Only pods with this named port, and each with its number.
+    /// If set, only pods with this named port are members, and each member includes its port
+    /// number.
     pub port: Option<(IpProtocol, String)>,
 }
 
@@ -36,31 +39,33 @@ pub enum Scope {
     Selected(Selector),
 }
 
-/// A definition with its hash.
+/// A peer set's definition together with its hash.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SetKey(u64, Arc<SetDefinition>);
 
-/// A pod and its addresses, at one moment.
+/// A pod together with the addresses that it has at one point in time.
 pub type Addressed = (Arc<Pod>, Vec<IpAddr>);
 
 #[derive(Debug, Default)]
 pub struct Sets {
     by_id: HashMap<u64, Set>,
-    /// So that a pod's change visits no set of another namespace. None = those with a namespace selector.
+    /// The IDs of the sets that select pods in each namespace, so that a pod's change does not
+    /// visit the sets of other namespaces. Sets with a namespace selector are listed under `None`.
     by_namespace: HashMap<Option<String>, BTreeSet<u64>>,
     changed: Changed,
-    /// Sets outlive their watchers, and `removed` is kept.
+    /// If true, a set is kept after its last watcher has gone, and addresses that leave a set are
+    /// recorded in `removed`.
     pub is_tracking: bool,
-    /// Addresses that have left a set, with its id.
+    /// The addresses that have left a set, each with the ID of that set.
     pub removed: Vec<(u64, IpAddr)>,
 }
 
-/// The ids of sets that have changed.
+/// Tracks the IDs of the peer sets that have changed.
 #[derive(Debug, Default)]
 struct Changed {
-    /// Since the last `take_due`.
+    /// The sets that have changed since the last call to `take_due`.
     due: BTreeSet<u64>,
-    /// Newest first.
+    /// The most recently changed sets, newest first.
     recent: VecDeque<u64>,
     count: u64,
 }
@@ -91,7 +96,8 @@ impl SetDefinition {
         }
     }
 
-    /// What a pod in a covered namespace adds.
+    /// Returns the members that `pod` contributes to this set, assuming that the set covers the
+    /// pod's namespace.
     fn members(&self, pod: &Pod, addresses: impl FnOnce() -> Vec<IpAddr>) -> BTreeSet<Member> {
         if !self.pods.matches(&pod.labels) {
             return BTreeSet::new();
@@ -139,7 +145,7 @@ impl SetKey {
         Self(hash, Arc::new(definition))
     }
 
-    /// The set's id, unless another definition has the same hash.
+    /// Returns the ID that this set has unless its hash collides with that of another definition.
     pub fn usual_id(&self) -> u64 {
         self.0
     }
@@ -154,7 +160,9 @@ impl Sets {
         self.by_id.len()
     }
 
-    /// The set's id: its hash, or the next free number. Users write the selectors, and could make two hashes collide.
+    /// Registers `watcher` as a user of the set, creating the set if necessary, and returns its ID.
+    /// The ID is the definition's hash, or the next free number if that is taken. Collisions must
+    /// be handled because users write the selectors, and could cause one on purpose.
     pub fn acquire(&mut self, key: &SetKey, watcher: WatcherId) -> u64 {
         let mut id = key.0;
         while self.by_id.get(&id).is_some_and(|set| set.key != *key) {
@@ -171,7 +179,8 @@ impl Sets {
         id
     }
 
-    /// The set ends with its last watcher, unless removals are tracked.
+    /// Unregisters `watcher` from a set. The set is deleted when its last watcher is gone, unless
+    /// removals are being tracked.
     pub fn release(&mut self, id: u64, watcher: WatcherId) {
         if let Some(set) = self.by_id.get_mut(&id)
             && set.watchers.remove(&watcher)
@@ -203,7 +212,8 @@ impl Sets {
         }
     }
 
-    /// Notes a change of one pod, or of its addresses.
+    /// Updates the peer sets after a pod or its addresses have changed. `states` holds the pod
+    /// before and after the change.
     pub fn pod_changed(
         &mut self,
         cluster: &Cluster,
@@ -256,7 +266,8 @@ impl Sets {
         }
     }
 
-    /// Notes that a namespace had other labels before.
+    /// Updates the peer sets after a namespace's labels have changed. `before` holds the previous
+    /// labels.
     pub fn namespace_changed(&mut self, cluster: &Cluster, name: &str, before: Option<&Labels>) {
         for id in self.by_namespace.get(&None).into_iter().flatten() {
             let Some(set) = self.by_id.get_mut(id) else {
@@ -279,7 +290,7 @@ impl Sets {
         !self.changed.due.is_empty()
     }
 
-    /// The watchers of the sets that have changed since the last call.
+    /// Returns the watchers of all peer sets that have changed since the last call.
     pub fn take_due(&mut self) -> BTreeSet<WatcherId> {
         let mut due = BTreeSet::new();
         for id in std::mem::take(&mut self.changed.due) {
@@ -293,14 +304,18 @@ impl Sets {
         due
     }
 
-    /// The sets that have changed after the first `seen` changes, which it then moves on. None = any may have.
+    /// Returns the IDs of the sets that have changed since the change counter had the value `seen`,
+    /// and then advances `seen`. Returns `None` if too many changes were missed, so that any set
+    /// may have changed.
     pub fn changed_since(&self, seen: &mut u64) -> Option<BTreeSet<u64>> {
         let Changed { recent, count, .. } = &self.changed;
         let missed = usize::try_from(count - std::mem::replace(seen, *count)).ok()?;
         (missed <= recent.len()).then(|| recent.range(..missed).copied().collect())
     }
 
-    /// What brings a watcher from its `version` to the newest, which it has afterwards. None = it has nothing yet.
+    /// Returns the changes that bring a watcher's copy of a set from `version` to the newest
+    /// version, and updates `version`. A `version` of `None` means that the watcher does not have
+    /// the set yet.
     pub fn catch_up(
         &mut self,
         cluster: &Cluster,

@@ -1,4 +1,4 @@
-//! Whether the policies allow one connection, and why.
+//! Determines whether NetworkPolicies allow a given connection, and explains why.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -10,48 +10,49 @@ use crate::policy::{Clause, Direction, Peer, Policy, Range};
 use crate::rules::Selection;
 use crate::selector::Shown;
 
-/// One end of a connection. It prints as "shop/web-0 (10.88.0.5)".
+/// One end of a connection. It is displayed as "shop/web-0 (10.88.0.5)".
 #[derive(Clone, Debug, PartialEq)]
 pub struct Endpoint {
-    /// None = unknown, as for a pod that has not started. No ipBlock matches then.
+    /// The IP address, or `None` if it is unknown, as for a pod that has not started. No `ipBlock`
+    /// matches an unknown address.
     pub address: Option<IpAddr>,
-    /// Whose the address is.
+    /// The pod, node or outside host that has the address.
     pub owner: Owner,
 }
 
-/// Whose an address is.
+/// The pod, node or outside host that has an address.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Owner {
-    /// With its namespace's labels, if they are known.
+    /// A pod, together with its namespace's labels if they are known.
     Pod(Pod, Option<Labels>),
     /// A sandbox whose pod Kubernetes has deleted, or has not reported yet.
     UnknownPod {
-        /// The pod's namespace.
         namespace: String,
-        /// The pod's name in that namespace.
+        /// The name of the pod within its namespace.
         name: String,
     },
-    /// A node, or a pod on its network.
+    /// A node, or a pod that uses that node's host network.
     Node(String),
-    /// Nobody in the cluster.
+    /// A host outside the cluster.
     Outside,
 }
 
-/// A connection's first packet, after any Service has been translated.
+/// A connection, described by its first packet after any Service address has been translated.
 #[derive(Clone, Copy, Debug)]
 pub struct Connection<'a> {
-    /// Who opens it.
+    /// The client, which opens the connection.
     pub from: &'a Endpoint,
-    /// Who accepts it.
+    /// The server, which accepts the connection.
     pub to: &'a Endpoint,
-    /// TCP, UDP or SCTP.
+    /// The protocol: TCP, UDP or SCTP.
     pub protocol: IpProtocol,
-    /// The port at the destination.
+    /// The destination port.
     pub port: u16,
 }
 
 impl Connection<'_> {
-    /// The verdict of the source's egress, or of the destination's ingress. The connection needs both.
+    /// Checks the connection against the source's egress policies or the destination's ingress
+    /// policies, depending on `direction`. The connection is allowed only if both checks pass.
     pub fn trace(&self, policies: &[Policy], direction: Direction) -> TraceStep {
         let (own, peer) = match direction {
             Direction::Ingress => (self.to, self.from),
@@ -92,7 +93,7 @@ impl Connection<'_> {
         }
     }
 
-    /// "TCP/5432"
+    /// Returns the protocol and port for use in messages, such as "TCP/5432".
     pub fn port_name(&self) -> String {
         let protocol = self
             .protocol
@@ -182,7 +183,7 @@ impl Endpoint {
         }
     }
 
-    /// How a rule could name it.
+    /// Describes how a NetworkPolicy rule could select this endpoint, for use in a suggested fix.
     fn as_peer(&self) -> String {
         match &self.owner {
             Owner::Pod(pod, _) => format!(

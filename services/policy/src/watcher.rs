@@ -1,4 +1,5 @@
-//! What one node has been sent, and the updates that bring it up to date.
+//! Tracks which rules and peer sets one node has received, and computes the updates that bring it
+//! up to date.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -13,33 +14,40 @@ use crate::rules::Selection;
 use crate::selector::Selector;
 use crate::sets::Sets;
 
-/// An update takes no more pods or sets once it is this large.
+/// The size at which an update is considered full. Further pods and sets go into the next update.
 const UPDATE_BYTES: usize = 32 << 10;
 
-/// One stream of one node; the caller chooses the number. A node that reconnects may have two for a while.
+/// Identifies one node's stream of policy updates. The caller chooses the number. A node that
+/// reconnects may briefly have two streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatcherId(pub u64);
 
-/// By namespace, the pod selectors of the policies that have changed, from before and after.
+/// The pod selectors of changed policies, grouped by namespace. Both the old and the new selector
+/// of each policy are included.
 pub type Edits = BTreeMap<String, BTreeSet<Selector>>;
 
+/// The policy state that one node has been sent over one stream.
 #[derive(Debug)]
 pub struct Watcher {
     id: WatcherId,
     pub node: String,
     pub is_exempt: bool,
-    /// It needs an update even if nothing changes for it.
+    /// True if the node must receive an update even if nothing has changed for it, because it is
+    /// waiting for a new revision.
     pub awaits_revision: bool,
-    /// The version of the settings that it has; none before its snapshot.
+    /// The settings version and the exempt flag that were last sent to the node. It is `None` until
+    /// the first snapshot has been sent.
     pub settings: Option<(u64, bool)>,
-    /// Pods whose rules may differ from `pods`.
+    /// The pods whose current rules may differ from those in `pods`, which were last sent.
     pub stale: BTreeSet<PodKey>,
     pods: BTreeMap<PodKey, PodPolicy>,
-    /// The groups of rules that it has. None = it knows no shared rules.
+    /// The IDs of the rule groups that the node has received. It is `None` if the node's agent does
+    /// not support shared rule groups.
     groups: Option<HashSet<RuleGroupId>>,
-    /// By id, the version that it has.
+    /// Maps the ID of each peer set that the node uses to the version that it has received.
     sets: BTreeMap<u64, Option<u64>>,
-    /// See [`Sets::changed_since`].
+    /// The value of the peer sets' change counter at this watcher's last update. See
+    /// [`Sets::changed_since`].
     seen_changes: u64,
 }
 
@@ -65,7 +73,7 @@ impl Watcher {
             .for_each(|id| sets.release(id, self.id));
     }
 
-    /// The sets that its first update would have.
+    /// Returns the IDs of the peer sets that this watcher's first update would contain.
     pub fn into_set_ids(mut self, cluster: &Cluster, sets: &mut Sets) -> Vec<u64> {
         for (namespace, name) in std::mem::take(&mut self.stale) {
             if let Some(pod) = cluster.pod(&namespace, &name) {
@@ -77,7 +85,8 @@ impl Watcher {
         ids
     }
 
-    /// Marks the pods that the edited policies select, or did.
+    /// Marks the node's pods as stale if a changed policy selects them, or selected them before the
+    /// change.
     pub fn note_edits(&mut self, cluster: &Cluster, edits: &Edits) {
         if edits.is_empty() {
             return;
@@ -92,10 +101,12 @@ impl Watcher {
         }
     }
 
-    /// The pods and sets that have changed for it, in one update of any size.
+    /// Returns all changes to the node's pods and peer sets since its last update, as a single
+    /// update of unlimited size.
     pub fn catch_up(&mut self, cluster: &Cluster, sets: &mut Sets) -> PolicyUpdate {
         let mut update = PolicyUpdate::default();
-        // A stale pod may bring new sets.
+        // If any pod is stale, check all sets instead of only the changed ones, because that pod's
+        // rules may refer to new sets.
         let changed = sets
             .changed_since(&mut self.seen_changes)
             .filter(|_| self.stale.is_empty());
@@ -176,7 +187,7 @@ impl Watcher {
     }
 }
 
-/// Cuts an update into small ones. The last is `synced`.
+/// Splits a large update into several small ones. Only the last one is marked `synced`.
 pub fn split(mut whole: PolicyUpdate) -> Vec<PolicyUpdate> {
     let sets = std::mem::take(&mut whole.sets);
     let groups = std::mem::take(&mut whole.shared_rules);
@@ -204,7 +215,7 @@ pub fn split(mut whole: PolicyUpdate) -> Vec<PolicyUpdate> {
 struct Parts {
     full: Vec<PolicyUpdate>,
     last: PolicyUpdate,
-    /// Of `last`.
+    /// The approximate encoded size of `last`, in bytes.
     bytes: usize,
 }
 

@@ -1,4 +1,5 @@
-//! One peer set. It keeps no list of its members: only one encoded snapshot, and its newest changes.
+//! One peer set on the leader. It does not store a list of its members, only one encoded snapshot
+//! and a log of recent changes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,24 +10,31 @@ use crate::cluster::Cluster;
 use crate::node::Member;
 use crate::watcher::WatcherId;
 
-/// A set remembers as many changes as it has members, within these bounds. Beyond that a snapshot is no more work.
+/// The lower bound for the length of a set's change log. The log holds as many changes as the set
+/// has members, within these bounds. A longer log would not help, because sending a snapshot is
+/// then no more work.
 const LOG_MIN: usize = 64;
+/// The upper bound for the length of a set's change log.
 const LOG_MAX: usize = 4_096;
-/// At most 36 KiB, so that a watcher that does not read holds little memory.
+/// The maximum number of members in one change message. This limits a message to 36 KiB, so that a
+/// watcher that stops reading ties up little memory.
 const MEMBERS_PER_CHANGE: usize = 2_048;
 
 #[derive(Debug)]
 pub struct Set {
     pub key: SetKey,
     pub watchers: BTreeSet<WatcherId>,
-    /// Counts its changes.
+    /// A counter that is incremented whenever a member is added or removed.
     pub version: u64,
     members: usize,
-    /// The newest changes: true = added.
+    /// The most recent changes. The flag is true if the member was added, and false if it was
+    /// removed.
     log: VecDeque<(Member, bool)>,
-    /// With its version, which the log reaches back to. Clones share the bytes.
+    /// The cached snapshot and its version. It is kept only while the log has all changes since
+    /// that version. Clones share the encoded bytes.
     snapshot: Option<(u64, Vec<PeerSetChange>)>,
-    /// From a version to the newest. Most watchers ask for the same.
+    /// The changes from the given version to the newest, as last computed. They are cached because
+    /// most watchers ask for the same version.
     last_delta: Option<(u64, Vec<PeerSetChange>)>,
 }
 
@@ -43,7 +51,7 @@ impl Set {
         }
     }
 
-    /// The log has every change after this version.
+    /// Returns the oldest version from which the log still has every later change.
     pub fn oldest(&self) -> u64 {
         self.version - self.log.len() as u64
     }
@@ -86,7 +94,7 @@ impl Set {
         if let Some((_, changes)) = self.last_delta.as_ref().filter(|(from, _)| *from == known) {
             return changes.clone();
         }
-        // A member's changes alternate, so two of them cancel out.
+        // A member is alternately added and removed, so two changes to the same member cancel out.
         let mut net = BTreeMap::new();
         for (member, is_added) in self.log.range((known - self.oldest()) as usize..) {
             if net.remove(member).is_none() {
