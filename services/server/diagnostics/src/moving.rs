@@ -1,4 +1,6 @@
-//! Compares the network that each pod is on with the one that the setting `beside` gives it.
+//! Supports running Berth beside another pod network, and migrating between the two. It compares
+//! the network that each pod is on with the one that the Helm value `network.beside` chooses for
+//! it.
 
 #[cfg(test)]
 mod tests;
@@ -16,11 +18,14 @@ use berthd_leader::Backend;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 
-/// Older facts may lack a pod that still needs the plugin which is about to be removed.
+/// The maximum age of the operator's report for judging the migration's progress. An older report
+/// may lack a pod that still needs the plugin which is about to be removed.
 const CURRENT_MS: u64 = 30_000;
+/// The maximum number of pods, and of namespaces, listed as still needing a restart.
 const LISTED_MAX: usize = 1_000;
 
-/// The setting as the operator reports it; none = Berth is the cluster's only pod network.
+/// Returns the cluster's `network.beside` setting as the operator reports it, or `None` if Berth is
+/// the cluster's only pod network.
 pub(crate) fn setting(network: &ClusterNetwork) -> Option<Beside> {
     let fact = network.fact.beside.as_ref()?;
     Some(Beside {
@@ -41,7 +46,9 @@ pub(crate) fn has_allocation(ledger: &Ledger, pod: &NamedPod) -> bool {
     rows.iter().any(|row| row.pod.uid.as_str() == pod.fact.uid)
 }
 
-/// An earlier plugin may have had the same subnet. The audit then withholds the address.
+/// Returns true if the pod's address comes from another network plugin. That includes an address
+/// inside Berth's subnets that the audit has blocked, because an earlier plugin may have used the
+/// same subnet.
 fn is_foreign(ledger: &Ledger, pod: &NamedPod) -> bool {
     let is_withheld = |address| ledger.address_state(address) == Some(AddressState::Foreign);
     pod.fact.addresses.first().is_some_and(|address| {
@@ -49,7 +56,8 @@ fn is_foreign(ledger: &Ledger, pod: &NamedPod) -> bool {
     })
 }
 
-/// Returns a quick test that passes at least the pods of other networks. Most ledgers withhold nothing, and need no lookup.
+/// Returns a cheap filter that accepts at least all pods of other networks. It only looks up
+/// allocations if the audit has blocked some address, which is rare.
 pub(crate) fn may_be_foreign(ledger: &Ledger) -> impl Fn(&PodFact) -> bool {
     let mut counts = ledger.vswitches().filter_map(|row| ledger.counts(row.id));
     let withholds = counts.any(|all| all.families().any(|(_, one)| one.foreign > 0));
@@ -60,7 +68,7 @@ pub(crate) fn may_be_foreign(ledger: &Ledger) -> impl Fn(&PodFact) -> bool {
     }
 }
 
-/// The nodes whose agents report that new pods do not reach Berth.
+/// Returns the nodes whose agents report that new pods there do not use Berth's network.
 pub(crate) fn blocked_nodes(ledger: &Ledger, backend: &Backend) -> BTreeSet<String> {
     let blocked = ledger.nodes().filter(|node| {
         let problems = backend.sessions.network_problems(ledger, node.id);
@@ -72,7 +80,8 @@ pub(crate) fn blocked_nodes(ledger: &Ledger, backend: &Backend) -> BTreeSet<Stri
     blocked.map(|node| node.name.to_string()).collect()
 }
 
-/// The finding about a pod that runs on another network, unless it is meant to.
+/// Returns the finding for a pod that runs on another plugin's network, or `None` if it does not,
+/// or is supposed to.
 pub(crate) fn finding(
     ledger: &Ledger,
     facts: &Facts,
@@ -80,14 +89,16 @@ pub(crate) fn finding(
     pod: &NamedPod,
     blocked: &BTreeSet<String>,
 ) -> Option<Finding> {
-    // Terway's pods are in the same VPC, and have findings of their own.
+    // Skip pods on Berth's network, and also Terway's pods. Those are in the same VPC as Berth's,
+    // and are reported separately.
     if !is_foreign(ledger, pod) || pod.fact.is_terways {
         return None;
     }
     let (reason, rest) = match beside {
         Some(beside) => misplaced(ledger, facts, beside, pod, blocked)?,
         None => {
-            // A new pod would be no better off on a node that Berth does not serve.
+            // Report nothing if the pod's node is not registered with Berth, because re-creating
+            // the pod there would not help.
             ledger.node_named(&NodeName::said(&pod.fact.node).ok()?)?;
             let rest = format!(
                 "so Berth's pods may not reach it; {}. To run both networks, name the other's range in the Helm value network.beside.cidrs",
@@ -109,7 +120,8 @@ pub(crate) fn finding(
     ))
 }
 
-/// The reason, and the end of the message.
+/// Checks whether a pod on the other network is misplaced according to the `network.beside`
+/// setting. If so, returns the finding's reason and the end of its message.
 fn misplaced(
     ledger: &Ledger,
     facts: &Facts,
@@ -118,7 +130,8 @@ fn misplaced(
     blocked: &BTreeSet<String>,
 ) -> Option<(Reason, String)> {
     let ranges = || beside.cidrs.iter().flat_map(|text| text.parse::<IpNet>());
-    // A family that Berth lacks has no calls between the networks.
+    // Find an address of the pod that the setting's CIDRs do not cover. IP families that Berth does
+    // not use are ignored, because no traffic flows between the networks in them.
     let subnets = || ledger.vswitches().flat_map(|row| row.subnets());
     let unnamed = pod.fact.addresses.iter().find(|address| {
         !ranges().any(|range| range.contains(*address))
@@ -133,7 +146,8 @@ fn misplaced(
     }
     let request = request(ledger, facts, pod);
     if is_chosen(beside, pod) {
-        // During a whole move, ordinary pods are only counted.
+        // While all pods are being migrated, do not report each ordinary pod. They are only counted
+        // in the migration's status.
         return (beside.serve == Serve::Chosen || request.is_some()).then(|| {
             (
                 Reason::PodNotMoved,
@@ -164,9 +178,10 @@ fn misplaced(
     Some((Reason::PodNotChosen, rest))
 }
 
-/// The annotation, claim, template or rule that asks Berth for this pod's address.
+/// Describes the annotation, claim, template or rule through which this pod requests an address
+/// from Berth, if there is one.
 fn request(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> Option<String> {
-    // A secondary interface may have met the request.
+    // If the pod already has an allocation, a secondary interface may have satisfied its request.
     if has_allocation(ledger, pod) {
         return None;
     }
@@ -177,12 +192,14 @@ fn request(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> Option<String> {
     if let Part::Set(_, source) = &request.claim {
         return Some(format!("its request for a static address ({source})"));
     }
-    // A rule for all pods is only the default of those that Berth serves.
+    // Ignore a rule that matches all pods, because it only sets defaults for the pods that Berth
+    // serves.
     let rule = request.rule.filter(|rule| !rule.spec.selector.match_all)?;
     Some(format!("PodNetworking {}", rule.name))
 }
 
-/// A new pod on a blocked node would get the other network again.
+/// Returns advice on how to move the pod to Berth's network. If its node is in `blocked`, that must
+/// be fixed first, because a new pod there would get the other network again.
 fn how_to_move(pod: &NamedPod, blocked: &BTreeSet<String>) -> String {
     let node = &pod.fact.node;
     if blocked.contains(node) {
@@ -205,7 +222,8 @@ fn re_create(pod: &NamedPod) -> String {
     }
 }
 
-/// The sentences for `berthctl explain`; none = the pod is on no other network.
+/// Returns the sentences that `berthctl explain` shows for a pod on another plugin's network, or
+/// `None` if the pod is not on one.
 pub fn explain(ledger: &Ledger, backend: &Backend, pod: &NamedPod) -> Option<Vec<String>> {
     let facts = backend.reads.facts();
     if !pod.fact.is_on_other_network(ledger) {
@@ -237,7 +255,8 @@ pub fn explain(ledger: &Ledger, backend: &Backend, pod: &NamedPod) -> Option<Vec
     Some(sentences)
 }
 
-/// The progress of each cluster that has the setting.
+/// Returns the migration's progress for each cluster in which Berth runs beside another pod
+/// network.
 pub fn statuses(ledger: &Ledger, facts: &Facts) -> Vec<BesideStatus> {
     let mut networks = facts.pod_networks();
     networks.sort_by(|one, other| one.cluster.cmp(&other.cluster));
@@ -272,7 +291,8 @@ fn status(ledger: &Ledger, facts: &Facts, cluster: &ClusterName, beside: &Beside
     let mut to_restart = BTreeSet::new();
     for pod in pods.iter().filter(|pod| !pod.fact.node.is_empty()) {
         let is_other = is_foreign(ledger, pod);
-        // A pod with a secondary interface of Berth's needs both plugins.
+        // A pod on the other network with a secondary interface from Berth counts for both
+        // networks, because it needs both plugins.
         let is_berths = pod.fact.has_address && !is_other || has_allocation(ledger, pod);
         berth_pods += u32::from(is_berths);
         other_pods += u32::from(is_other);
@@ -287,7 +307,8 @@ fn status(ledger: &Ledger, facts: &Facts, cluster: &ClusterName, beside: &Beside
         Serve::Chosen => Some("keep both networks, or set the Helm value network.beside.serve=all to move every pod".into()),
         Serve::None => (berth_pods > 0).then(|| "wait until the last pods with an address from Berth have ended".into()),
         Serve::All if other_pods > 0 => Some("wait until the other network's last pods have ended".into()),
-        // A sandbox has its address long before the status shows it, if the image is large.
+        // Also wait for pods that show no address yet. If the image is large, a sandbox has its
+        // address long before the pod's status shows it.
         Serve::All => starting.first().map(|(namespace, name)| {
             format!("wait until pod {namespace}/{name} shows its address, or delete it; it may be on the other network")
         }).or_else(|| unserved_node(ledger, facts, cluster)),
@@ -317,7 +338,8 @@ fn status(ledger: &Ledger, facts: &Facts, cluster: &ClusterName, beside: &Beside
     }
 }
 
-/// The next step for a node that would have no network without the other plugin.
+/// Returns advice about a node that Berth does not serve yet, and that would have no pod network
+/// without the other plugin.
 fn unserved_node(ledger: &Ledger, facts: &Facts, cluster: &ClusterName) -> Option<String> {
     let nodes = facts.scheduling_nodes(cluster);
     let node = nodes

@@ -1,4 +1,5 @@
-//! Findings about pods, nodes and NetworkPolicies, which only the leader knows. They become Kubernetes events.
+//! Collects the findings about pods, nodes and NetworkPolicies, for which only the leader has the
+//! data. They are published as Kubernetes events.
 
 use crate::departures::excuse;
 use crate::finding::{Finding, Subject};
@@ -17,7 +18,8 @@ use berthd_replica::failure::Failure;
 use berthd_watch::network_policy::NetworkPolicies;
 use std::sync::Arc;
 
-/// The findings of all clusters, without their acknowledgements.
+/// Returns the findings about the objects of all clusters. The caller must attach their
+/// acknowledgements.
 pub(crate) async fn list(
     backend: &Backend,
     policies: &NetworkPolicies,
@@ -70,7 +72,8 @@ pub(crate) async fn list(
     })
 }
 
-/// Pods whose address, ENI or vSwitch differs in the cloud, and the leader's other notices about it.
+/// Reports the pods whose address, ENI or vSwitch was changed in the cloud outside Berth, and the
+/// leader's other problems with the cloud.
 async fn changed_in_cloud(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let observed = backend.cloud.status().await.ok().flatten();
     let Some(observed) = observed else {
@@ -80,7 +83,7 @@ async fn changed_in_cloud(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let harms = observed.harms.into_iter();
     let current =
         harms.filter(|harm| ledger.allocation(&harm.allocation.key) == Some(&harm.allocation));
-    // A machine takes its ENIs along.
+    // Skip nodes that are being removed, because their ENIs disappear together with the machine.
     let stays = |node: &Arc<Node>| {
         backend
             .reads
@@ -104,7 +107,8 @@ async fn changed_in_cloud(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
 fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let facts = backend.reads.facts();
     let of_node = |name: &str, reason, message| Finding::new(reason, Subject::node(name), message);
-    // The operator may not have reported a new machine's Node yet.
+    // Report an unknown node only if the operator has reported since it was refused. The Node of a
+    // new machine may simply not have been reported yet.
     let refused = facts.refused_nodes().into_iter().filter(|(_, wait)| {
         wait.reason != Some(Reason::UnknownNode) || !facts.any_predate(wait.since_ms)
     });
@@ -124,7 +128,8 @@ fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
             of_node(node.name.as_str(), Reason::EniMissing, message).about(eni)
         })
     });
-    // A new leader does not know yet which nodes are leaving.
+    // Do not report unresponsive agents until the operator has reported to this leader, because it
+    // is not known yet which nodes are being removed.
     let silent = carrying_nodes(ledger).filter(|node| {
         backend.sessions.is_agent_silent(ledger, node.id) && !backend.sessions.awaits_operator()
     });
@@ -145,7 +150,8 @@ fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
         .collect()
 }
 
-/// The nodes whose pods depend on routes and rules of Berth's. None during a recovery, which refuses all sessions.
+/// Returns the nodes whose pods depend on routes and rules that Berth's agent maintains. Returns
+/// none during a recovery, because no agent can have a session then.
 fn carrying_nodes(ledger: &Ledger) -> impl Iterator<Item = &Node> {
     ledger.nodes().map(|node| &**node).filter(|node| {
         node.endpoint.is_some()
@@ -155,7 +161,8 @@ fn carrying_nodes(ledger: &Ledger) -> impl Iterator<Item = &Node> {
     })
 }
 
-/// Some while a new leader cannot know yet whether the network works, so that `berthctl check` waits instead of passing.
+/// Returns a finding while a new leader still lacks the reports of some agents or of the operator.
+/// It makes `berthctl check` wait, instead of passing on incomplete data.
 pub(crate) fn reports_pending(ledger: &Ledger, backend: &Backend) -> Option<Finding> {
     let awaits_operator = backend.sessions.awaits_operator();
     let is_pending = carrying_nodes(ledger).any(|node| {
@@ -180,7 +187,8 @@ fn silent_agent(node: &str) -> String {
     )
 }
 
-/// Those that have no addresses, because their pods were refused.
+/// Reports the IPAMClaim objects that have no addresses, because the ADDs of their pods were
+/// refused.
 fn ipam_claims(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item = Finding> {
     facts
         .refused_ipam_claims()
@@ -198,7 +206,8 @@ fn ipam_claims(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item = Finding> 
         })
 }
 
-/// None if the pod is gone, or has its address by now.
+/// Returns the finding for a pod whose ADD was refused. Returns `None` if the pod no longer exists,
+/// or has got its address since.
 fn of_waiting(ledger: &Ledger, facts: &Facts, waiting: &Waiting) -> Option<Finding> {
     let (pod, wait) = (&waiting.pod, &waiting.wait);
     let uid = wait.uid.as_ref().map_or("", |uid| uid.as_str());

@@ -1,17 +1,20 @@
-//! Findings that only the operator can see, and reports with its facts.
+//! Converts the problems that the operator detects itself, and sends with its reports, into
+//! findings.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
 use berthd_facts::Facts;
 
-/// Leaves out a newer operator's reasons, which would count as errors during an upgrade.
+/// Returns the findings that the operators have reported. Unknown reasons from a newer operator are
+/// left out, because they would count as errors during an upgrade.
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
     for cluster in facts.clusters_with_source() {
         for fact in facts.operator_findings(&cluster) {
             let subject = Subject {
                 cluster: cluster.to_string(),
-                // People type the name to acknowledge the finding.
+                // Replace spaces in the name, because users must type it as part of the ID to
+                // acknowledge the finding.
                 ..Subject::named("Operator", fact.subject.replace(' ', "-"))
             };
             found.push(Finding::new(

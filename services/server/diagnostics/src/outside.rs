@@ -1,4 +1,6 @@
-//! Compares the settings for hosts outside the cluster with the nodes' reports, for people. No decision depends on it.
+//! Diagnoses how hosts outside the cluster reach pods, by comparing the settings for masquerading,
+//! announcements and BGP with the nodes' reports. This is only informational, and no decision
+//! depends on it.
 
 mod explain;
 mod findings;
@@ -21,14 +23,15 @@ const IPAM_ONLY: &str = "Berth is only the IPAM plugin there";
 const ADD_A_PEER: &str = "create a BGPPeer that selects the node and carries the vSwitch (or run `berthctl bgp set`), or export the \
                           routes to the node's routing daemon with the Helm value network.bgp.routeTable";
 
-/// A ledger with the last reports of its nodes. Its methods walk all nodes, so call them on a blocking thread.
+/// A ledger together with each node's latest report about traffic with outside hosts. Its methods
+/// iterate over all nodes, so call them on a blocking thread.
 pub struct OutsideView<'a> {
     ledger: &'a Ledger,
     sessions: &'a Sessions,
     statuses: BTreeMap<NodeId, Arc<OutsideStatus>>,
 }
 
-/// Why there is no report of a node.
+/// The reason why a node's report about traffic with outside hosts is not available.
 #[derive(Clone, Copy)]
 enum NoReport {
     NotLeader,
@@ -61,7 +64,7 @@ impl<'a> OutsideView<'a> {
         }
     }
 
-    /// One for each peer and each node that it selects.
+    /// Returns the state of the BGP session between each peer and each node that the peer selects.
     pub fn bgp_sessions(&self) -> Vec<BgpSession> {
         let peers = self.ledger.bgp_peers();
         let all = peers.flat_map(|peer| {
@@ -116,7 +119,8 @@ impl<'a> OutsideView<'a> {
         self.nodes().filter(move |node| peer.selects(&node.name))
     }
 
-    /// The nodes that give routers a route to the address.
+    /// Returns the nodes that announce a route to this address, either to a BGP peer or through a
+    /// route table.
     fn announcers(&self, address: IpAddr, vswitch: &VSwitch) -> impl Iterator<Item = &Node> {
         self.nodes().filter(move |node| {
             self.report(node).is_ok_and(|report| {
@@ -130,7 +134,7 @@ impl<'a> OutsideView<'a> {
     }
 }
 
-/// "a, b, c, d, e and 7 more"
+/// Formats a list for a message with at most five items, such as "a, b, c, d, e and 7 more".
 fn listed(all: impl IntoIterator<Item = impl ToString>) -> String {
     const NAMED_MAX: usize = 5;
     let mut all = all.into_iter();
@@ -141,7 +145,7 @@ fn listed(all: impl IntoIterator<Item = impl ToString>) -> String {
     }
 }
 
-/// "tor (192.168.50.1)"
+/// Formats a BGP peer's name and address for a message, such as "tor (192.168.50.1)".
 fn peer_label(peer: &BgpPeer) -> String {
     format!("{} ({})", peer.name, peer.peer_address)
 }

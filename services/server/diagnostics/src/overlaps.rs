@@ -1,4 +1,5 @@
-//! Compares a vSwitch with what its cluster uses already: the Services, the nodes, their networks, another pod network and the API server. Pure.
+//! Checks whether a vSwitch overlaps addresses that its cluster already uses: Service CIDRs, the
+//! nodes and their networks, another pod network, and the API server. This module does no I/O.
 
 use berth_domain::Ledger;
 use berth_domain::address::{NetworkKind, parse};
@@ -8,24 +9,25 @@ use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// One thing that is in a subnet's way.
+/// Describes one overlap between a vSwitch's subnet and addresses that are already in use.
 #[derive(Debug)]
 pub struct Overlap {
     pub subnet: IpNet,
     /// The network or single address that the subnet overlaps.
     pub with: IpNet,
-    /// The cause, and what to do.
+    /// A message that describes the overlap, and what to do about it.
     pub message: String,
 }
 
-/// All that one cluster uses.
+/// The addresses and networks that one Kubernetes cluster already uses.
 pub struct Surroundings {
     shares_link: bool,
     services: Vec<IpNet>,
-    /// The ranges that another plugin hands out.
+    /// The ranges from which another network plugin assigns pod addresses.
     beside: Vec<IpNet>,
     lans: BTreeSet<IpNet>,
-    /// A node's name, or none for an API server that is no node.
+    /// Maps the addresses of nodes and API servers to the node's name. The value is `None` for an
+    /// API server that is not a node.
     hosts: BTreeMap<IpAddr, Option<String>>,
 }
 
@@ -35,7 +37,8 @@ impl Surroundings {
         let parsed =
             |texts: &[String]| Vec::from_iter(texts.iter().flat_map(|text| parse::network(text)));
         let links = parsed(&fact.link_networks);
-        // A link without a Node's address may be the bridge of an earlier plugin.
+        // Only count a link's network as a LAN if it contains a Node's address. Any other link may
+        // be the bridge of an earlier network plugin.
         let lan_of = |node| {
             links
                 .iter()
@@ -71,12 +74,15 @@ impl Surroundings {
         }
     }
 
-    /// Agents refuse the pods of a subnet that overlaps such a network.
+    /// Returns true if `network` is one of the nodes' own networks. Agents refuse to start pods in
+    /// a subnet that overlaps one.
     pub(crate) fn is_lan(&self, network: IpNet) -> bool {
         self.lans.contains(&network)
     }
 
-    /// `names_gateway` is a sign that the vSwitch describes an existing LAN, as for a secondary network.
+    /// Returns the overlaps between the vSwitch and what the cluster already uses. `names_gateway`
+    /// is true if the user gave an explicit gateway, which suggests that the vSwitch describes an
+    /// existing LAN for a secondary network.
     pub fn overlaps(&self, ledger: &Ledger, row: &VSwitch, names_gateway: bool) -> Vec<Overlap> {
         let mut found = Vec::new();
         if !is_for_pod_network(row) {
@@ -128,7 +134,8 @@ impl Surroundings {
             }
             let is_on_link =
                 is_in_lan || self.shares_link || row.outside.announce == Announce::Link;
-            // Another plugin's configuration may limit its pods to a part of the LAN.
+            // Accept hosts inside the subnet if another plugin may be using it, because that
+            // plugin's configuration can limit its pods to a part of the LAN.
             let is_others = self.shares_link && !is_around_lan
                 || is_in_lan && may_be_secondary && names_gateway;
             for (&host, node) in self.hosts.range(subnet.network()..=subnet.broadcast()) {
@@ -154,12 +161,15 @@ impl Surroundings {
     }
 }
 
-/// A cloud routes its own vSwitches, and a definition's belongs to a secondary network.
+/// Returns true if the vSwitch may serve the cluster's main pod network. That excludes cloud
+/// vSwitches, which the cloud routes, and those created from the CNI configuration of a secondary
+/// network.
 fn is_for_pod_network(row: &VSwitch) -> bool {
     row.kind == NetworkKind::Routed && !row.zone.is_load_test() && !row.is_managed()
 }
 
-/// Whether the pods of the vSwitch's zone have an older one.
+/// Returns true if an older vSwitch already serves the pods of this vSwitch's zone, so that this
+/// one may be meant for a secondary network.
 fn has_predecessor(ledger: &Ledger, row: &VSwitch) -> bool {
     ledger.vswitches().any(|other| {
         other.id < row.id

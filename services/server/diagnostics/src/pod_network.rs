@@ -1,4 +1,5 @@
-//! Finds out whether pods can start on Berth's network, and which pods run on another.
+//! Checks whether pods can start on Berth's network, and reports pods that run on another plugin's
+//! network.
 
 use crate::finding::{Finding, Subject};
 use crate::moving::{self, has_allocation};
@@ -13,15 +14,19 @@ use berthd_facts::declared::VSWITCH;
 use berthd_facts::{Facts, NamedPod, ZONE_LABEL};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A kubelet has tried again by then.
+/// How long a pod's sandbox must keep failing before that is reported. The kubelet has retried at
+/// least once by then.
 const FAILS_FOR_MS: u64 = 20_000;
-/// A refusal by the servers explains a pod's failures for so long.
+/// If the servers refused a pod's ADD within this time, that refusal is taken as the cause of its
+/// sandbox failures, which are then not reported separately.
 const EXPLAINS_FOR_MS: u64 = 120_000;
 
-/// `blocked` has the names of [`moving::blocked_nodes`].
+/// Returns the findings about each cluster's pod network. `blocked` must be the result of
+/// [`moving::blocked_nodes`].
 pub(crate) fn findings(ledger: &Ledger, facts: &Facts, blocked: &BTreeSet<String>) -> Vec<Finding> {
     let mut found = Vec::new();
-    // A recovering ledger lacks pods and sessions, and is a finding of its own.
+    // Report nothing during a recovery. The ledger then lacks pods and sessions, and the recovery
+    // has its own finding.
     if ledger.is_recovering() {
         return found;
     }
@@ -32,7 +37,8 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts, blocked: &BTreeSet<String
         for row in ledger.vswitches().filter(|row| !row.zone.is_load_test()) {
             let counts = ledger.counts(row.id).unwrap_or_default();
             let overlap = surroundings.overlaps(ledger, row, true).into_iter().next();
-            // The audit watches over the hosts in an announced range.
+            // Do not report overlaps for an announced vSwitch, because the audit detects the other
+            // hosts in its range.
             if let Some(overlap) = overlap.filter(|_| !row.outside.is_announced()) {
                 let message = format!("vSwitch {}: {}", row.name, overlap.message);
                 found.push(Finding::new(
@@ -98,7 +104,8 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts, blocked: &BTreeSet<String
     found
 }
 
-/// Why no node can give a pod an address; none = one can. `causes` says why the other vSwitches are not `usable`.
+/// Returns the reason why no node can give a pod an address, or `None` if some node can. `causes`
+/// explains why the vSwitches that are not in `usable` cannot be used.
 fn obstacle(
     ledger: &Ledger,
     facts: &Facts,
@@ -152,20 +159,24 @@ fn setup_failed(
     beside: Option<&Beside>,
     pod: &NamedPod,
 ) -> Option<Finding> {
-    // No allocation shows that the other plugin's next try has worked.
+    // For a pod of the other plugin, require the failure to repeat. There is no allocation in the
+    // ledger that would show that a later attempt has succeeded.
     let must_repeat = beside.is_some_and(|beside| !moving::is_chosen(beside, pod));
     let failure = facts.sandbox_failure(pod, FAILS_FOR_MS, must_repeat)?;
     let place = ClaimName::of_pod(pod.cluster.clone(), pod.namespace.clone(), pod.name.clone());
     let is_refused = facts
         .waits(&place)
         .is_some_and(|(_, ago_ms)| ago_ms < EXPLAINS_FOR_MS);
-    // A pod shows no address while it pulls its image. If a later plugin is missing, the failed sandbox keeps its allocation.
+    // A pod with an allocation has recovered, even if its status shows no address while it pulls
+    // its image. The exception is a missing later plugin, where the failed sandbox keeps its
+    // allocation.
     let has_recovered = has_allocation(ledger, pod) && !failure.contains("failed to find plugin");
     let node = &pod.fact.node;
     if is_refused || has_recovered || facts.departure(ledger, node).is_some() {
         return None;
     }
-    // The sandbox's id comes before that, and differs with each try.
+    // Cut off the start of the error. It contains the sandbox's ID, which differs with every
+    // attempt.
     let cause = &failure[failure.find("plugin type=").unwrap_or(0)..];
     let message = format!(
         "node {node} cannot set up the network of pod {}/{}: {cause:.700}. The kubelet tries again once you have removed that cause",

@@ -1,4 +1,5 @@
-//! Lists the subnets and peers that a node must check before Berth displaces its other plugin.
+//! Lists the subnets and the other nodes that a node must check before Berth replaces its current
+//! network plugin.
 
 use berth_domain::Ledger;
 use berth_domain::address::NetworkKind;
@@ -10,10 +11,12 @@ use berthd_facts::Facts;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The peers must fit one round of probes. Each node takes those after its own name, so that every node is somebody's peer.
+/// The maximum number of other nodes that a node probes, so that they fit into one round of probes.
+/// Each node takes those that follow its own name, so that every node is probed by some other.
 const PEERS_MAX: usize = 64;
 
-/// The Ready Nodes of the node's Kubernetes cluster that can run an agent; none = no operator has reported the node.
+/// Returns the Ready nodes that can run an agent in this node's Kubernetes cluster, or `None` if no
+/// operator has reported the node.
 pub fn ready_nodes(facts: &Facts, node: &NodeName) -> Option<BTreeSet<NodeName>> {
     facts.pod_networks().iter().find_map(|network| {
         let mut nodes = facts.scheduling_nodes(&network.cluster);
@@ -23,7 +26,9 @@ pub fn ready_nodes(facts: &Facts, node: &NodeName) -> Option<BTreeSet<NodeName>>
     })
 }
 
-/// Another node's overlap holds back the first pod, which would make all nodes divert the other plugin's packets.
+/// Returns the reason to hold back the first pod in these vSwitches, if another node reports that
+/// its current plugin uses the same subnet. That pod would make all nodes divert the other plugin's
+/// packets.
 pub fn overlap_elsewhere(
     ledger: &Ledger,
     sessions: &Sessions,
@@ -49,7 +54,8 @@ pub fn overlap_elsewhere(
     })
 }
 
-/// The checks for a node whose pods use these vSwitches; none = a cloud carries their packets.
+/// Returns the subnets and the other nodes to check, for a node whose pods use these vSwitches.
+/// Returns `None` if the cloud routes those pods' traffic.
 pub fn checks(
     ledger: &Ledger,
     node: &NodeName,
@@ -69,7 +75,8 @@ pub fn checks(
         return None;
     }
     let has_agent = |row: &Node| row.endpoint.is_some() && ledger.open_session(row.id).is_some();
-    // Without a tunnel, another zone is behind a router, where no probe reaches.
+    // Only probe nodes in the same zone, or nodes with a tunnel. Any other node is behind a router,
+    // which a probe cannot cross.
     let can_be_probed = |row: &Node| {
         row.zone == own.zone
             || row

@@ -1,4 +1,5 @@
-//! Findings about a ledger that its nodes contradict.
+//! Reports that the servers have lost data, were rebuilt or were replaced, and which nodes have not
+//! reported their pods since.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
@@ -8,8 +9,10 @@ use berthd_leader::Backend;
 use berthd_leader::guard::Denial;
 use berthd_leader::wall_clock::{date, now_wall_ms};
 
+/// How long a rollback of the servers' data is reported after it happened: one day.
 const ROLLBACK_SHOWN_MS: u64 = 24 * 3_600_000;
-/// Long enough for somebody to see it after a holiday.
+/// How long an automatic rebuild of the cluster is reported. A week is long enough for an
+/// administrator to see it after a holiday.
 const REBUILD_SHOWN_MS: u64 = 7 * 24 * 3_600_000;
 
 pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {

@@ -1,4 +1,5 @@
-//! Finds Deployments with static addresses whose strategy `Recreate` waits for a pod on a dead node.
+//! Reports Deployments with static addresses that are stuck, because their strategy `Recreate`
+//! waits for a pod on a dead node.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
@@ -32,7 +33,8 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts) -> Vec<Finding> {
     found
 }
 
-/// The request of a secondary interface is unknown without its sandbox.
+/// Returns true if the pod may have a static address. A pod with secondary networks always counts,
+/// because their requests cannot be determined without its sandbox.
 fn may_be_static(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> bool {
     let request = AddressRequest::of_pod(&Pod::reported(pod.clone(), facts), ledger);
     request.claim.get().is_some() || secondary_networks(&pod.fact.annotations) > 0

@@ -1,4 +1,5 @@
-//! Warns of the protection that pods lose when they leave the other pod network, and of Berth's effect on Calico.
+//! Warns about the side effects of running Berth beside another pod network: pods that move to
+//! Berth lose that network's policies and encryption, and Berth's tunnel can conflict with Calico.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
@@ -68,7 +69,9 @@ fn of_port(subject: &Subject, beside: &BesideFact, port: u16) -> Option<Finding>
     })
 }
 
-/// The tunnel has the node's address without its network. On some clouds the uplink has it so too, and then lies in no LAN.
+/// Returns true if the address that Calico has detected is the one on Berth's tunnel device. That
+/// device has the node's address with a host prefix (/32 or /128). On some clouds the uplink does
+/// too, but then the address lies in no LAN.
 fn is_on_tunnel(address: &str, lans: &BTreeSet<IpNet>) -> bool {
     address.parse::<IpNet>().is_ok_and(|host| {
         host.prefix_len() == host.max_prefix_len()

@@ -1,4 +1,5 @@
-//! How the address space is used: maps, forecasts, search and warnings. Nothing here decides who gets an address.
+//! Reports how the address space is used: address maps, forecasts, search and warnings. Nothing
+//! here affects which address a pod gets.
 
 pub(crate) mod forecast;
 pub mod forecaster;
@@ -16,29 +17,33 @@ use berth_domain::row::VSwitch;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The tag with a vSwitch's warning threshold, in per cent.
+/// The key of the vSwitch tag that sets the usage, in percent, at which the vSwitch is reported as
+/// nearly full.
 pub const WARN_AT: &str = "warn-at";
+/// The usage, in percent, at which a subnet or a quota is reported as nearly full, unless a
+/// `warn-at` tag sets another value.
 const WARNING_PERCENT: u32 = 80;
 
-/// How full one subnet is, or the part of it that some networks may use.
+/// The usage of one subnet, or of the part of it that some networks are limited to.
 #[derive(Clone, Debug)]
 pub struct Fill {
-    /// Whose subnet it is.
+    /// The vSwitch that the subnet belongs to.
     pub vswitch: Arc<VSwitch>,
-    /// The vSwitch's subnet of one address family.
+    /// The vSwitch's subnet for one IP family.
     pub subnet: Subnet,
-    /// The part that is counted; empty = the whole subnet.
+    /// The address ranges that are counted. Empty if the whole subnet is counted.
     pub ranges: Vec<AddressRange>,
-    /// The networks that are limited to that part.
+    /// The networks whose CNI configuration limits them to `ranges`.
     pub networks: Vec<NetworkName>,
-    /// Addresses that are not excluded.
+    /// The number of addresses that are not excluded.
     pub usable: f64,
-    /// Those of them that are not free.
+    /// The number of usable addresses that are not free.
     pub used: f64,
 }
 
 impl Fill {
-    /// Of every subnet, and of every part to which a network is limited.
+    /// Returns the usage of every subnet, and of every part of a subnet that some network is
+    /// limited to.
     pub fn all(ledger: &Ledger) -> Vec<Self> {
         let one = |row: &Arc<VSwitch>, subnet: &Subnet| {
             Some(networks::SubnetUse::of(ledger, row, subnet)?.fills(row))
@@ -50,7 +55,8 @@ impl Fill {
             .collect()
     }
 
-    /// A subnet without usable addresses is full.
+    /// Returns the percentage of usable addresses that are in use. A subnet without usable
+    /// addresses counts as 100 % full.
     pub fn percent(&self) -> f64 {
         if self.usable > 0.0 {
             100.0 * self.used / self.usable
@@ -59,7 +65,7 @@ impl Fill {
         }
     }
 
-    /// From here on it needs attention.
+    /// Returns the usage, in percent, at which this subnet is reported as nearly full.
     pub fn warning_percent(&self) -> u32 {
         let tag = self
             .vswitch
@@ -71,13 +77,14 @@ impl Fill {
     }
 }
 
-/// The free addresses that pods can get in a vSwitch. Each pod needs one of every family.
+/// Returns how many more pods can get an address in this vSwitch. Each pod needs one of every IP
+/// family, so this is the smallest number of free addresses among the families.
 pub fn available(ledger: &Ledger, row: &VSwitch) -> u128 {
     let free = |subnet| Some(networks::SubnetUse::of(ledger, row, subnet)?.available());
     row.subnets().filter_map(free).min().unwrap_or(0)
 }
 
-/// Reads "90" or "90%".
+/// Parses a percentage from 1 to 100, written as "90" or "90%".
 pub fn percent(text: &str) -> Option<u32> {
     text.trim_end_matches('%')
         .parse()
@@ -85,7 +92,7 @@ pub fn percent(text: &str) -> Option<u32> {
         .filter(|percent| (1..=100).contains(percent))
 }
 
-/// A vSwitch's tags, as the API has them.
+/// Returns a vSwitch's tags as the map that the API uses.
 pub fn tags(row: &VSwitch) -> HashMap<String, String> {
     row.tags()
         .iter()

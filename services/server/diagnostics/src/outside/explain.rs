@@ -1,4 +1,5 @@
-//! Says under which address outside hosts see a pod, and who announces it. It states as fact only what the pod's node has reported.
+//! Explains which source address outside hosts see for a pod, and which node announces the pod's
+//! address. Only what the pod's node has reported is stated as fact.
 
 use super::{ADD_A_PEER, IPAM_ONLY, NoReport, OutsideView, listed, peer_label, probes, why_down};
 use berth_domain::address::NetworkKind;
@@ -11,7 +12,7 @@ use std::net::IpAddr;
 
 const IF_IT_LASTS: &str = "if that lasts, see `berthctl check` and the agent's log";
 
-/// One address of a pod.
+/// One address of a pod, with its allocation, vSwitch and node.
 #[derive(Clone, Copy)]
 struct PodAddress<'a> {
     address: IpAddr,
@@ -21,7 +22,8 @@ struct PodAddress<'a> {
 }
 
 impl OutsideView<'_> {
-    /// Sentences about each of the pod's addresses. Each names its address, by which the console picks them.
+    /// Returns sentences that explain how outside hosts see and reach each of the pod's addresses.
+    /// Every sentence must contain its address, because the console selects them by it.
     pub fn explain(&self, pod: &ClaimName) -> Vec<String> {
         let ledger = self.ledger;
         let rows = pod
@@ -139,7 +141,8 @@ impl OutsideView<'_> {
         all
     }
 
-    /// "10.0.3.9/32 (MED 4294967293)"
+    /// Describes the BGP route to a pod's address. For a static address it includes the route's
+    /// MED, as in "10.0.3.9/32 (MED 4294967293)".
     fn route(&self, pod: PodAddress<'_>, prefix: IpNet) -> String {
         match pod.row.claim {
             _ if prefix != IpNet::from(pod.address) => {

@@ -1,4 +1,5 @@
-//! Finds BGP sessions that are down, and settings that have no effect.
+//! Reports BGP sessions that are down, and settings for masquerading, announcements or BGP that
+//! have no effect.
 
 use super::{ADD_A_PEER, IPAM_ONLY, NoReport, OutsideView, listed, peer_label, why_down};
 use crate::finding::{Finding, Subject};
@@ -13,7 +14,7 @@ use std::net::IpAddr;
 const BECOME_MAIN_PLUGIN: &str =
     "make berth-cni the network's main plugin and re-create the pods, or remove the settings";
 
-/// A node's addresses in one vSwitch.
+/// The pod addresses that one node has in one vSwitch, each with its allocation.
 type Addresses<'a> = Vec<(&'a Allocation, IpAddr)>;
 
 impl OutsideView<'_> {
@@ -42,7 +43,8 @@ impl OutsideView<'_> {
             .chain(of_nodes)
     }
 
-    /// Also before the subnet has a pod.
+    /// Reports a vSwitch that is set to be announced by BGP although no peer or route table would
+    /// get its routes. This is reported even before the vSwitch has a pod.
     fn not_configured(&self, vswitch: &VSwitch) -> Option<Finding> {
         let has_no_table = |node| match self.report(node) {
             Ok(report) => report.route_table == 0,
@@ -81,7 +83,8 @@ impl OutsideView<'_> {
         ))
     }
 
-    /// A node learns of peers from the network's stream, which it follows only if it forwards packets.
+    /// Returns true if the node is expected to connect to this BGP peer. A node only learns about
+    /// peers from the network stream, which it only watches if Berth forwards its pods' packets.
     fn should_connect(&self, node: &Node, peer: &BgpPeer) -> bool {
         node.endpoint.is_some()
             || self
@@ -132,7 +135,8 @@ impl OutsideView<'_> {
         ))
     }
 
-    /// A silent agent is a finding of its own.
+    /// Reports a node's BGP session that has failed or is overdue. Nothing is reported here for an
+    /// unresponsive agent, which has its own finding.
     fn session_down(&self, node: &Node, peer: &BgpPeer) -> Option<Finding> {
         let reported = self
             .report(node)
@@ -154,7 +158,8 @@ impl OutsideView<'_> {
         })
     }
 
-    /// At most one for each vSwitch.
+    /// Reports why the outside settings of a vSwitch do not work for this node's pods. Returns at
+    /// most one finding for each vSwitch.
     fn of_pods(&self, node: &Node) -> Vec<Finding> {
         let session = self.ledger.open_session(node.id);
         let is_gone = |row: &Allocation| {

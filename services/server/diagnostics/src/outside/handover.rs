@@ -1,4 +1,6 @@
-//! Finds BGP set-ups in which routers cannot follow a moved address by its MED.
+//! Reports BGP configurations in which routers cannot follow a static address to its new node.
+//! Berth gives the newer route a lower MED (multi-exit discriminator), but routers only compare
+//! that in some configurations.
 
 use super::{OutsideView, listed};
 use crate::finding::{Finding, Subject};
@@ -6,16 +8,20 @@ use berth_conventions::reason::Reason;
 use berth_domain::row::BgpPeer;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What agents offer for a graceful restart.
+/// The restart time that agents advertise for BGP graceful restart. Routers keep a stopped agent's
+/// routes for this long.
 const RESTART_TIME_S: u16 = 300;
-/// The usual one in a data centre. A move that takes no longer is no error.
+/// The usual BGP hold time in a data centre. A delay of up to this long in moving an address is not
+/// reported as an error.
 const SHORT_HOLD_TIME_S: u16 = 9;
 
-/// For each node between which a vSwitch's addresses can move, the peers that get their routes.
+/// The BGP topology for one vSwitch. For each node that its addresses can move to, it lists the
+/// peers that get that node's routes.
 struct Fabric<'a>(Vec<Vec<&'a BgpPeer>>);
 
 impl OutsideView<'_> {
-    /// At most one of each reason.
+    /// Reports BGP configurations that delay the move of a static address to another node. Returns
+    /// at most one finding for each reason.
     pub(super) fn slow_handovers(&self) -> Vec<Finding> {
         let fabrics = Vec::from_iter(self.bgp_vswitches().map(|vswitch| {
             let nodes = self.nodes().filter(|node| self.may_use(node, vswitch));
@@ -48,14 +54,16 @@ impl Fabric<'_> {
         self.0.iter().flatten().copied()
     }
 
-    /// Of each node.
+    /// Returns, for each node, the set of AS numbers that `asn` selects from its peers.
     fn ases(&self, asn: fn(&BgpPeer) -> u32) -> impl Iterator<Item = BTreeSet<u32>> {
         self.0
             .iter()
             .map(move |own| own.iter().map(|peer| asn(peer)).collect())
     }
 
-    /// Nodes may have one AS for each router, as long as every router sees them all in the same one.
+    /// Returns a warning if the nodes are in different ASes, because routers only compare MEDs
+    /// within one AS. A node may use a different AS for each router, as long as every router sees
+    /// all nodes in the same one.
     fn several_ases(&self) -> Option<String> {
         let common = self
             .ases(|peer| peer.my_asn)
@@ -74,7 +82,8 @@ impl Fabric<'_> {
         })
     }
 
-    /// A node may rank its routers, as long as all nodes' best routes are equal.
+    /// Returns a warning if the nodes' best routes have different local preferences, which take
+    /// precedence over the MED. A node may still give its own routers different preferences.
     fn local_prefs_differ(&self) -> Option<String> {
         let best = BTreeSet::from_iter(self.0.iter().filter_map(|own| {
             let internal = own.iter().filter(|peer| peer.is_internal());
@@ -89,7 +98,9 @@ impl Fabric<'_> {
         })
     }
 
-    /// A MED reaches only the neighbouring AS (RFC 4271, 5.1.4). So an AS follows a move only if the new node peers with it too.
+    /// Returns a warning if the nodes peer with routers in different ASes. A MED only reaches the
+    /// neighbouring AS (RFC 4271, 5.1.4), so an AS only follows a moved address if the new node
+    /// also peers with it.
     fn routers_in_several_ases(&self) -> Option<(Reason, String)> {
         let common = self
             .ases(|peer| peer.peer_asn)
@@ -128,7 +139,7 @@ impl Fabric<'_> {
     }
 }
 
-/// How long routers keep a dead node's routes.
+/// The BGP settings that determine how long routers keep the routes of a dead node.
 #[derive(Default)]
 struct Delay {
     hold_time_s: u16,

@@ -1,4 +1,5 @@
-//! Which BGP peers get a vSwitch's routes, and the findings about peers that are limited to some vSwitches.
+//! Determines which BGP peers get a vSwitch's routes, and reports problems with peers that are
+//! limited to certain vSwitches.
 
 use super::{OutsideView, listed};
 use crate::finding::{Finding, Subject};
@@ -31,7 +32,8 @@ impl OutsideView<'_> {
         all.filter(|peer| peer.carries(&vswitch.name))
     }
 
-    /// Whether the vSwitch's prefixes go to a router or into a routing daemon's table.
+    /// Returns true if the node exports this vSwitch's routes, either over an established BGP
+    /// session or into a route table for a routing daemon.
     pub(super) fn exports(&self, node: &Node, report: &OutsideReport, vswitch: &VSwitch) -> bool {
         let is_up = |peer: &BgpPeer| report.has(&Expected::Session(peer.name.clone()));
         report.route_table != 0 || self.peers_for(node, vswitch).any(is_up)
@@ -54,7 +56,8 @@ impl OutsideView<'_> {
         (!wrong.is_empty()).then(|| Finding::new(Reason::BgpWrongVSwitch, subject, message))
     }
 
-    /// An older agent does not know the limit, and sends all its prefixes.
+    /// Reports a peer that gets more routes than its list of vSwitches allows. That happens with an
+    /// older agent, which does not support this limit and sends all its routes.
     pub(super) fn limit_ignored(&self, peer: &BgpPeer) -> Option<Finding> {
         if peer.vswitches.is_empty() {
             return None;

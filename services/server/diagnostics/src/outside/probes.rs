@@ -1,4 +1,5 @@
-//! Tells what the nodes have seen when they tried their announced addresses against routers.
+//! Reports the results of the nodes' probes, in which a node pings a router from an announced
+//! address to check that replies come back.
 
 use super::{OutsideView, listed};
 use crate::finding::{Finding, Subject};
@@ -12,7 +13,7 @@ use std::net::IpAddr;
 const NO_RESULT: &str =
     "its node has reported no probe of it; ask again in 30 s, and upgrade the agent if that lasts";
 
-/// For `explain`.
+/// Returns the sentence that `berthctl explain` shows about the probe of this address.
 pub(super) fn sentence(report: &OutsideReport, address: IpAddr) -> String {
     match report.probes.get(&address) {
         Some(Probe::Reached { router }) => {
@@ -52,7 +53,9 @@ impl OutsideView<'_> {
         ))
     }
 
-    /// One for each vSwitch and result. The ledger says which addresses count, because a report may be older than a move.
+    /// Reports the node's failed or incomplete probes, with one finding for each vSwitch and
+    /// result. Only addresses that the ledger has on this node are included, because the report may
+    /// be older than an address's move.
     fn probes_of(&self, node: &Node) -> Vec<Finding> {
         let Ok(report) = self.report(node) else {
             return Vec::new();

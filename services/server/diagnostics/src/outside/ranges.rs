@@ -1,4 +1,5 @@
-//! Finds choices of range and announcement that leave some hosts out. The probe misses them, because it asks only routers.
+//! Reports vSwitches whose address range does not suit their announcement mode, so that some hosts
+//! cannot reach the pods. The nodes' probes miss this, because they only ping routers.
 
 use super::{OutsideView, listed};
 use crate::finding::{Finding, Subject};
@@ -7,7 +8,8 @@ use berth_domain::row::{Announce, VSwitch};
 use ipnet::IpNet;
 
 impl OutsideView<'_> {
-    /// At most one for each vSwitch.
+    /// Reports the announced vSwitches that some outside hosts cannot reach, with at most one
+    /// finding for each.
     pub(crate) fn range_findings(&self) -> impl Iterator<Item = Finding> {
         let announced = self
             .ledger
@@ -38,13 +40,15 @@ impl OutsideView<'_> {
                 .iter()
                 .any(|one| one.addr().is_ipv4() == range.addr().is_ipv4())
             {
-                // Without any, the agent may just be too old to report them.
+                // The node has networks of this IP family, but none that overlaps the range. A node
+                // without any is not counted, because its agent may be too old to report them.
                 elsewhere.push(&node.name);
             }
         }
         let protocol = if range.addr().is_ipv4() { "ARP" } else { "ND" };
         let (reason, message) = match (vswitch.outside.announce, lan) {
-            // In mode "routed" a node answers on its uplink anyway.
+            // This is only a problem with the overlay. In the network mode "routed", a node answers
+            // ARP and ND on its uplink anyway.
             (Announce::Bgp, Some(lan)) if has_overlay => (
                 Reason::BgpRangeOnLink,
                 format!(

@@ -1,4 +1,4 @@
-//! What a pod's node has reported about other programs' rules that change the pod's source.
+//! Explains a node's report that another program's NAT rules change a pod's source address.
 
 use super::OutsideView;
 use berth_domain::row::Node;
@@ -8,7 +8,9 @@ use std::net::IpAddr;
 const REASONS: [&str; 2] = ["SourceTranslated", "SourceTranslatedAsAllowed"];
 
 impl OutsideView<'_> {
-    /// The sentence that replaces the one about what outside hosts see. The first subnet in a report's message is the one that it concerns.
+    /// If the node reports that other NAT rules affect this address, returns a sentence that
+    /// replaces the usual one about what outside hosts see. A report applies to the first subnet
+    /// named in its message.
     pub(super) fn translated(&self, node: &Node, address: IpAddr) -> Option<String> {
         let session = self.ledger.open_session(node.id)?;
         let problems = self.sessions.network_problems(session.epoch);
