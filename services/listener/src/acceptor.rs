@@ -1,4 +1,5 @@
-//! The server's side of TLS. Each new connection uses the current certificate files, and the log names each rejected caller.
+//! The server side of TLS. Each new connection uses the current contents of the certificate files,
+//! and each rejected client is logged.
 
 use berth_client::{Authorities, Certificates, PeerCertificate, Pem, distrust};
 use futures::future::BoxFuture;
@@ -27,35 +28,38 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::{debug, info, warn};
 
-/// A slower handshake is dropped: it holds a socket without a name (Typha CVE-2023-41378).
+/// A connection whose TLS handshake takes longer than this is dropped. Otherwise an unauthenticated
+/// client could tie up sockets (as in Typha's CVE-2023-41378).
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Who is turned away comes again every second; it is said once in this time.
+/// How often the same failed handshake is logged. A rejected client retries every second.
 const SAY_EVERY: Duration = Duration::from_secs(60);
-/// Different ones that are remembered for it.
+/// The maximum number of distinct failed handshakes that are logged within `SAY_EVERY`.
 const SAID_MAX: usize = 256;
-/// So long the other side has to read why: a socket that is closed on unread bytes takes back what was sent.
+/// How long a rejected client gets to read the TLS alert. Closing a socket with unread data resets
+/// the connection, which can discard the alert.
 const LINGER: Duration = Duration::from_secs(1);
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Certificates that a program refuses beside those in the authority's CRLs.
+/// A list of client certificates that a program refuses, in addition to those in the certificate
+/// authority's CRLs.
 pub trait Denylist: Debug + Send + Sync {
-    /// Whether it has this one now.
+    /// Returns true if the certificate is currently on the list.
     fn has(&self, certificate: &PeerCertificate) -> bool;
-    /// Returns when it has this one.
+    /// Returns a future that completes once the certificate is on the list.
     fn until_listed(&self, certificate: &PeerCertificate) -> BoxFuture<'static, ()>;
 }
 
-/// The certificate with which a connection was let in.
+/// The client certificate with which a connection was accepted.
 pub struct Credential {
-    /// The peer's own certificate, which the handshake has verified.
+    /// The client's certificate, which the TLS handshake has verified.
     pub certificate: Arc<PeerCertificate>,
     acceptor: Arc<Acceptor>,
-    /// As they were at the handshake.
+    /// The trusted certificate authorities and their CRLs at the time of the handshake.
     authorities: Arc<Authorities>,
 }
 
-/// Makes the TLS handshakes of one listener.
+/// Performs the server side of the TLS handshakes for one listener.
 pub struct Acceptor {
     certificates: Certificates,
     provider: Arc<CryptoProvider>,
@@ -66,7 +70,8 @@ pub struct Acceptor {
     denylist: Option<Arc<dyn Denylist>>,
 }
 
-/// Of the certificates with this number.
+/// The parsed server certificate and client verifier. `number` identifies the version of the
+/// certificate files that they were built from.
 #[derive(Clone)]
 struct Made {
     number: u64,
@@ -75,7 +80,8 @@ struct Made {
     verifier: Arc<dyn ClientCertVerifier>,
 }
 
-/// Verifies one connection's certificate, and keeps it.
+/// Verifies the client certificate of a single connection, and keeps it for use after the
+/// handshake.
 #[derive(Debug)]
 struct Doorman {
     verifier: Arc<dyn ClientCertVerifier>,
@@ -85,7 +91,8 @@ struct Doorman {
 }
 
 impl Credential {
-    /// Returns when the certificate has expired or is revoked; never without one. Close the connection then.
+    /// Waits until the client's certificate has expired or is revoked. The caller must then close
+    /// the connection. Never returns if `credential` is `None`.
     pub async fn until_invalid(credential: Option<&Self>) {
         let Some(own) = credential else {
             return pending().await;
@@ -108,7 +115,8 @@ impl Credential {
 // === impl Acceptor ===
 
 impl Acceptor {
-    /// Fails if the certificates do not do for a server.
+    /// Creates an acceptor that requires client certificates. Fails if `certificates` has no valid
+    /// server certificate and key.
     pub fn new(certificates: Certificates) -> Result<Self, Failure> {
         let provider = Arc::new(ring::default_provider());
         let made = Mutex::new(Made::new(&certificates.current(), &provider)?);
@@ -123,19 +131,22 @@ impl Acceptor {
         })
     }
 
-    /// Also refuses what is on this list.
+    /// Makes the acceptor also refuse the certificates on this list.
     pub fn with_denylist(mut self, denylist: Arc<dyn Denylist>) -> Self {
         self.denylist = Some(denylist);
         self
     }
 
-    /// Lets everybody in, without a [`Credential`]. Kubernetes' API server shows a webhook no certificate.
+    /// Makes the acceptor accept every client without a certificate, and so without a
+    /// [`Credential`]. This is for webhooks, to which the Kubernetes API server presents no
+    /// certificate.
     pub fn without_client_certificates(mut self) -> Self {
         self.verifies_clients = false;
         self
     }
 
-    /// None if the other side is not let in, or does not want to be.
+    /// Performs the TLS handshake on a new connection. Returns `None` if the client is rejected,
+    /// aborts the handshake, or takes too long.
     pub(crate) async fn accept(
         self: Arc<Self>,
         connection: TcpStream,
@@ -168,13 +179,15 @@ impl Acceptor {
         }
     }
 
-    /// Most scripts speak no HTTP/2.
+    /// Makes the acceptor offer HTTP/1.1 in addition to HTTP/2, because most scripts do not support
+    /// HTTP/2.
     pub(crate) fn with_http1(mut self) -> Self {
         self.protocols.push(b"http/1.1".to_vec());
         self
     }
 
-    /// No session is resumed: it would spare an expired certificate the look.
+    /// Builds the TLS configuration for one connection. Session resumption is disabled, because a
+    /// resumed session would skip the check for an expired certificate.
     fn config(&self) -> Result<(ServerConfig, Arc<Doorman>), rustls::Error> {
         let made = self.made();
         let doorman = Arc::new(Doorman {
@@ -212,7 +225,8 @@ impl Acceptor {
         made.clone()
     }
 
-    /// In the log, what concerns certificates: to the caller it looks like a server that is away.
+    /// Logs a failed handshake, as a rate-limited warning if it concerns certificates. To the
+    /// client such a failure looks like an unreachable server, so the log must explain it.
     fn say(&self, from: Option<IpAddr>, who: Option<&String>, error: &io::Error) {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
         let reason = match inner {
@@ -240,7 +254,8 @@ impl Acceptor {
     }
 }
 
-/// Until the other side has closed.
+/// Closes the sending side of the connection, and then discards incoming data until the client
+/// closes its side.
 async fn linger(mut connection: TcpStream) -> io::Result<()> {
     connection.shutdown().await?;
     let mut unread = [0; 1024];

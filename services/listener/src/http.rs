@@ -1,7 +1,8 @@
-//! HTTP/1.1 and HTTP/2 for probes, scrapes and the console.
+//! Serves HTTP/1.1 and HTTP/2 for health probes, metrics scrapes and the console.
 //!
-//! One timer covers every way to be slow: it runs whenever the server waits for the other side, be it for a request, for the rest
-//! of its headers, or for an answer to be read.
+//! A single timer protects against all kinds of slow clients. It runs whenever the server is
+//! waiting for the client: for a request, for the rest of its headers, or for it to read a
+//! response.
 
 use crate::{Acceptor, Connection, Credential, Listener};
 use axum::Router;
@@ -21,34 +22,42 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tower::Service;
 
-/// From the connection's start to the end of its first request's headers.
+/// The time that a client has from connecting until its first request's headers are complete.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longer than Prometheus' default of a minute between two scrapes.
+/// How long the server waits for a client before it closes the connection. It is longer than
+/// Prometheus's default scrape interval of one minute.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
-/// Browsers send the cookies of everything else on localhost.
+/// The maximum size of a request's headers. It is large because browsers also send the cookies of
+/// every other service on localhost.
 const HEADER_BYTES_MAX: u32 = 64 * 1024;
+/// The maximum number of concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 100;
 
-/// In the extensions of every request.
+/// Describes the connection that an HTTP request arrived on. It is stored in the extensions of
+/// every request.
 #[derive(Clone, Debug)]
 pub struct ConnectInfo {
-    /// The address that was called.
+    /// The local address that the client connected to.
     pub local: SocketAddr,
-    /// None in clear text.
+    /// The client's certificate. `None` if the connection does not use TLS, or needs no client
+    /// certificate.
     pub peer: Option<Arc<PeerCertificate>>,
 }
 
-/// While one lives, the other side waits for the server.
+/// A guard that marks the server as busy with a request. While one exists, the client is waiting
+/// for the server, so the idle timeout does not apply.
 struct Working(watch::Sender<usize>);
 
-/// An answer counts as work only while its next part is not ready.
+/// A response body that marks the server as busy only while its next chunk is not ready. Time spent
+/// waiting for the client to read counts as idle.
 struct Answer {
     body: Body,
     work: watch::Sender<usize>,
     working: Option<Working>,
 }
 
-/// Serves until `shutdown` is done and what was under way is answered. The acceptor decides who may call.
+/// Serves HTTP on the listener until `shutdown` completes and all requests in progress are
+/// answered. If `acceptor` is given, it enables TLS and decides which clients are accepted.
 pub async fn serve_http(
     listener: Listener,
     acceptor: Option<Acceptor>,
@@ -60,7 +69,8 @@ pub async fn serve_http(
 
 type Task<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// Neither generic nor `async`, so that hyper's server is compiled here and not again in each program.
+/// Implements `serve_http`. It is neither generic nor `async`, so that hyper's server is compiled
+/// once in this crate instead of again in each program.
 #[inline(never)]
 fn serve_boxed(
     listener: Listener,
@@ -126,7 +136,7 @@ async fn answer(
         return Err("the caller's certificate has expired");
     }
     request.extensions_mut().insert(info);
-    // A router is always ready.
+    // The router can be called without polling it for readiness, because it is always ready.
     let Ok(response) = router.call(request).await;
     Ok(response.map(|body| Answer {
         body,
@@ -135,7 +145,8 @@ async fn answer(
     }))
 }
 
-/// Returns when the server has had nothing to do for too long.
+/// Returns once the server has waited too long for the client, so that the connection should be
+/// closed.
 async fn until_idle(mut working: watch::Receiver<usize>) {
     let mut limit = FIRST_REQUEST_TIMEOUT;
     while let Ok(Ok(())) = timeout(limit, working.changed()).await {

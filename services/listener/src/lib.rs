@@ -1,6 +1,7 @@
-//! Every program's ports: connection limits, TLS, revocation, and HTTP.
+//! The TCP listeners of all Berth programs, with connection limits, TLS, certificate revocation and
+//! an HTTP server.
 //!
-//! Knows nothing of gRPC, roles or the ledger. Read `OVERVIEW.md` first.
+//! This crate knows nothing of gRPC, roles or the ledger. Read `OVERVIEW.md` first.
 
 mod acceptor;
 mod http;

@@ -1,4 +1,5 @@
-//! Compares claims and claim templates with the workloads that Kubernetes has.
+//! Compares claims and claim templates with the workloads that exist in Kubernetes, to find
+//! orphaned claims and templates that match no pods.
 
 mod orphans;
 mod templates;
@@ -16,23 +17,27 @@ use berthd_facts::{Facts, NamedPod, annotations};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap};
 
-/// The objects of one manifest come and go within this time, in any order.
+/// How long a claim must be unused before its workload's absence is believed. The objects of one
+/// manifest are created or deleted within this time, in any order.
 const SETTLED_AFTER_MS: u64 = 5_000;
 
-/// One comparison.
+/// One comparison of the ledger's claims and templates with the workloads in Kubernetes.
 pub struct Workloads<'a> {
     ledger: &'a Ledger,
     facts: &'a Facts,
     ledger_ms: u64,
-    /// All pods that need an address, read only if something is in doubt.
+    /// All pods that need an address, grouped by namespace. They are only loaded if a claim or
+    /// template needs a closer check.
     pods: OnceCell<HashMap<(ClusterName, Namespace), Vec<NamedPod>>>,
-    /// The workloads whose pod templates have annotations, read in the same way.
+    /// The workloads whose pod templates have annotations, grouped by cluster. They are only loaded
+    /// when needed.
     annotated: OnceCell<HashMap<ClusterName, Vec<WorkloadFact>>>,
 }
 
 impl<'a> Workloads<'a> {
     pub fn new(ledger: &'a Ledger, facts: &'a Facts, now_wall_ms: u64) -> Self {
-        // The ledger's time stands still between commands.
+        // Add the wall time since the last command, because ledger time only advances with each
+        // command.
         let idle_ms = now_wall_ms.saturating_sub(ledger.wall_time_ms());
         Self {
             ledger,
@@ -43,7 +48,8 @@ impl<'a> Workloads<'a> {
         }
     }
 
-    /// Templates that select no pods, and annotations that reach none.
+    /// Reports claim templates that select no pods, and Berth annotations that are set on a
+    /// workload instead of its pod template.
     pub(crate) fn findings(&self) -> Vec<Finding> {
         let templates = self.ledger.claim_templates();
         let mut found: Vec<_> = templates.filter_map(|row| self.unmatched(row)).collect();
@@ -83,7 +89,8 @@ impl<'a> Workloads<'a> {
         all.get(cluster).map_or(&[], Vec::as_slice)
     }
 
-    /// A template's workload. It matches a kind in any API group, so only its last pods show that it is a custom resource.
+    /// Returns the workload that a claim template names. The template matches its kind in any API
+    /// group, so only the owners of its most recent pods can show that it is a custom resource.
     fn workload_of(&self, row: &ClaimTemplate) -> String {
         let named = canonical(row.workload.as_str());
         let mut last_owners = self.slots(row).filter_map(Claim::owners);
@@ -91,7 +98,8 @@ impl<'a> Workloads<'a> {
         custom.map_or(named, |one| one.workload().to_owned())
     }
 
-    /// Whether the claim has no holder, and the facts are newer than that. During a recovery any claim may have one.
+    /// Returns true if no pod uses the claim, and the operator has reported well after its last pod
+    /// ended. Always false during a recovery, when any claim may be in use.
     fn is_vacant(&self, claim: &Claim) -> bool {
         let ClaimState::Held { since_ms, .. } = claim.state else {
             return false;
@@ -106,7 +114,7 @@ impl<'a> Workloads<'a> {
             .filter_map(|number| Some(&**self.ledger.claim_named(&row.name.slot(number))?))
     }
 
-    /// Whether no pod has a slot of the template, or would take one.
+    /// Returns true if no pod uses a slot of the template, and no existing pod is selected by it.
     fn is_idle(&self, row: &ClaimTemplate) -> bool {
         let name = &row.name;
         let is_selected = |pod: &NamedPod| pod.fact.is_selected_by(row.selection());
@@ -127,7 +135,8 @@ fn misplaced(cluster: &ClusterName, workload: &WorkloadFact) -> Option<Finding> 
     let first = of_pods.keys().next()?;
     let (kind, name) = split(&workload.name);
     let namespace = &workload.namespace;
-    // The workload's author wrote the values, so none may end the shell's quotes.
+    // Escape single quotes, because the workload's author controls these values and they are placed
+    // in a quoted shell command.
     let values = format!("{of_pods:?}").replace('\'', "\\u0027");
     let mut patch =
         format!(r#"{{"spec":{{"template":{{"metadata":{{"annotations":{values}}}}}}}}}"#);

@@ -1,8 +1,9 @@
-//! When a subnet runs out.
+//! Forecasts when a subnet will run out of addresses.
 //!
-//! Use rises and falls with the day and the week, so growth is measured between equal hours of consecutive weeks or days.
-//! The median of these slopes is the forecast, and their 10th and 90th percentiles are its range. A subnet runs out at its
-//! peak, so the count starts from the last cycle's peak.
+//! Usage rises and falls with the day and the week, so growth is measured between the same hours of
+//! consecutive weeks or days. The median of these slopes is the forecast, and their 10th and 90th
+//! percentiles give its range. A subnet first runs out during a peak, so the forecast starts from
+//! the peak of the last cycle.
 
 use super::{Fill, tags};
 use berth_domain::address::Family;
@@ -10,14 +11,19 @@ use berth_proto::v1;
 
 const DAY_HOURS: usize = 24;
 const WEEK_HOURS: usize = 7 * DAY_HOURS;
-/// How far it looks back.
+/// How much history a forecast is based on: four weeks.
 pub(crate) const WINDOW_HOURS: u64 = 4 * WEEK_HOURS as u64;
+/// The minimum number of hours of history that are needed to estimate a trend.
 const OBSERVED_HOURS_MIN: usize = 3;
+/// A subnet that would take longer than this to fill up (ten years) gets no forecast date.
 const HORIZON_DAYS: f64 = 3_650.0;
-/// The alert BerthSubnetRunningOut has the same number.
+/// A subnet that is forecast to be full within this many days is reported as running out. The alert
+/// BerthSubnetRunningOut uses the same number.
 const RUNNING_OUT_DAYS: f64 = 7.0;
 
-/// `growth` has the net growth of each hour from `first_hour` since 1970 on. Its last hour is still running.
+/// Forecasts when a subnet will be full. `growth` holds the net change in used addresses for each
+/// hour, starting at `first_hour` (in hours since the Unix epoch). Its last entry is the current,
+/// incomplete hour.
 pub(crate) fn forecast(
     fill: &Fill,
     first_hour: u64,
@@ -58,7 +64,8 @@ pub(crate) fn forecast(
     forecast
 }
 
-/// Monday first. `first` counts hours since 1970, which began on a Thursday.
+/// Returns the average growth on each day of the week, Monday first. `first` is the hour of the
+/// first entry, counted from the Unix epoch, which was a Thursday.
 fn by_weekday(growth: &[f64], first: usize) -> Vec<f64> {
     let week = means(growth, first + 3 * DAY_HOURS, WEEK_HOURS);
     week.chunks(DAY_HOURS).map(|day| day.iter().sum()).collect()
@@ -85,7 +92,9 @@ pub(super) fn present(fill: &Fill) -> v1::Forecast {
     }
 }
 
-/// The subnet of a what-if question. It keeps its number of excluded addresses. A wider prefix widens no network's range.
+/// Applies the request's what-if changes to a subnet: a different prefix length, or additional used
+/// addresses. The number of excluded addresses stays the same. The prefix length is ignored for a
+/// network's range, because a wider subnet would not widen that.
 fn supposed(fill: &Fill, asked: &v1::ListForecastsRequest) -> Fill {
     let length = asked
         .ipv4_prefix_length
@@ -100,7 +109,8 @@ fn supposed(fill: &Fill, asked: &v1::ListForecastsRequest) -> Fill {
     supposed
 }
 
-/// Use at the beginning of each hour, and now.
+/// Returns the number of used addresses at the start of each hour, followed by the current number.
+/// It works backwards from `now` using each hour's growth.
 fn levels(now: f64, growth: &[f64]) -> Vec<f64> {
     let mut levels = vec![now; growth.len() + 1];
     for hour in (0..growth.len()).rev() {
@@ -116,7 +126,7 @@ fn days(room: f64, per_day: f64) -> Option<f64> {
     }
 }
 
-/// The mean of each hour of a cycle.
+/// Returns the average growth for each hour of a cycle of `cycle` hours, such as a day or a week.
 fn means(hours: &[f64], first: usize, cycle: usize) -> Vec<f64> {
     let mean = |place| {
         let alike = hours
@@ -130,9 +140,10 @@ fn means(hours: &[f64], first: usize, cycle: usize) -> Vec<f64> {
 
 #[derive(Debug)]
 struct Trend {
-    /// Slow, expected and fast growth.
+    /// The growth per day in the slow, expected and fast case (the 10th, 50th and 90th
+    /// percentiles).
     per_day: [f64; 3],
-    /// The last cycle's highest use, with the growth since then.
+    /// The highest usage in the last cycle, plus the expected growth since then.
     peak: f64,
 }
 

@@ -1,4 +1,5 @@
-//! Makes forecasts from the history's index: on request, and in the background for warnings and metrics.
+//! Computes subnet forecasts from an in-memory index of the history: on request, and in the
+//! background for warnings and metrics.
 
 use super::Fill;
 use super::forecast::{WINDOW_HOURS, forecast};
@@ -16,19 +17,20 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// An older forecast is as good as none.
+/// The maximum age of a background forecast. An older one is not used.
 const RECENT: Duration = Duration::from_secs(600);
 
-/// One per process; clones share the index.
+/// Computes forecasts of subnet usage. There is one per process, and its clones share the same
+/// index of the history.
 #[derive(Clone)]
 pub struct Forecaster {
     reads: Reads,
-    /// The threads that give way to pods.
+    /// The runtime of the low-priority query threads, on which background work runs.
     queries: Handle,
     index: Arc<Mutex<Index>>,
-    /// Held while `last` is made anew.
+    /// Held while the forecasts in `last` are being recomputed.
     refreshing: Arc<Mutex<()>>,
-    /// Held while the index is extended for maps.
+    /// Held while the index is being extended in the background for address maps.
     extending: Arc<Mutex<()>>,
     last: Arc<Mutex<Option<Made>>>,
 }
@@ -39,7 +41,7 @@ struct Made {
 }
 
 impl Forecaster {
-    /// Reads nothing until somebody asks.
+    /// Creates a forecaster with an empty index. The history is not read until the first query.
     pub fn new(reads: Reads, queries: Handle) -> Self {
         Self {
             reads,
@@ -51,12 +53,14 @@ impl Forecaster {
         }
     }
 
-    /// Waits for its turn at the index. Take it before reading the ledger, so that the index is not ahead of what was read.
+    /// Locks the index of the history. Take this lock before reading the ledger, so that the index
+    /// cannot be ahead of the ledger that was read.
     pub async fn index(&self) -> OwnedMutexGuard<Index> {
         Arc::clone(&self.index).lock_owned().await
     }
 
-    /// Has the index cover these revisions in the background, unless it is being extended already.
+    /// Starts a background task that extends the index to the revisions after `after`, up to
+    /// `until`. Does nothing if such a task is already running.
     pub(crate) fn extend_index(&self, after: u64, until: u64) {
         let Ok(turn) = Arc::clone(&self.extending).try_lock_owned() else {
             return;
@@ -66,7 +70,8 @@ impl Forecaster {
             loop {
                 let mut index = forecaster.index().await;
                 let store = forecaster.reads.history().store.clone();
-                // The next query meets the same failure, and reports it.
+                // Stop when the index is complete, or on an error. The next query will hit the same
+                // error and report it.
                 if blocking(move || index.cover(&store, after, until))
                     .await
                     .unwrap_or(true)
@@ -78,7 +83,8 @@ impl Forecaster {
         });
     }
 
-    /// Of these subnets, after one slice of work on the index.
+    /// Returns forecasts for the subnets in `fills`, after extending the index for at most one time
+    /// slice. The reply's `indexing` flag is set if the index is still incomplete.
     pub async fn forecasts(
         &self,
         mut index: OwnedMutexGuard<Index>,
@@ -91,7 +97,9 @@ impl Forecaster {
         blocking(move || forecast_all(&history, &mut index, (&fills, revision.0), &request)).await
     }
 
-    /// Of all subnets: new ones if they are made within `patience`, else the last. None while the history is being indexed.
+    /// Returns forecasts for all subnets. Waits up to `patience` for new ones, and otherwise
+    /// returns the previous ones. Returns `None` if there are no recent ones, as while the history
+    /// is still being indexed.
     pub async fn recent(&self, patience: Duration) -> Option<Vec<v1::Forecast>> {
         if let Ok(turn) = Arc::clone(&self.refreshing).try_lock_owned() {
             let forecaster = self.clone();
@@ -108,9 +116,10 @@ impl Forecaster {
         recent.map(|made| made.forecasts.clone())
     }
 
-    /// Other queries get their turn between two slices.
+    /// Recomputes the forecasts for all subnets. The index is unlocked between time slices, so that
+    /// other queries can use it.
     async fn refresh(&self) -> Result<(), Failure> {
-        // During a recovery nothing counts as free.
+        // Make no forecasts during a recovery, because no address counts as free then.
         let fills = |ledger: &Ledger| match ledger.is_recovering() {
             true => Vec::new(),
             false => Fill::all(ledger),
@@ -145,7 +154,8 @@ fn forecast_all(
     let indexing = !index.cover(store, before, revision)?;
     let mut forecasts = Vec::new();
     for fill in fills {
-        // A vSwitch's id is the revision that created it. Its first hour is incomplete.
+        // Start with the hour after the vSwitch was created, because its first hour is incomplete.
+        // A vSwitch's ID is the revision that created it.
         let first = Query {
             first_revision: fill.vswitch.id.0,
             order: Order::OldestFirst,

@@ -1,7 +1,8 @@
-//! What maps and forecasts need of the history, in about four bytes per change of an address.
+//! An in-memory index of the history's address changes, for address maps and forecasts. It needs
+//! about four bytes per change.
 //!
-//! Queries build it, from the present backwards and a slice of time each. A replica that nobody asks or scrapes pays nothing,
-//! and nothing is stored.
+//! Queries build the index from the present backwards, each for a short time slice. It is never
+//! stored, and it costs nothing on a replica that gets no queries or metrics scrapes.
 
 use berth_domain::address::{AddressRange, Family, address, number};
 use berth_domain::event::EventGroup;
@@ -14,18 +15,21 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 pub(crate) const HOUR_MS: u64 = 3_600_000;
-/// How long one query works on the index.
+/// The longest time that one query spends on extending the index.
 const SLICE: Duration = Duration::from_millis(500);
+/// The number of event groups that are read from the history at once. A segment of the index is
+/// closed once it has this many.
 const SEGMENT_GROUPS: usize = 4_096;
 
-/// Names a subnet.
+/// Identifies a subnet by its vSwitch and its IP family.
 pub type Key = (VSwitchId, Family);
 
 #[derive(Debug, Default)]
 pub struct Index {
-    /// Consecutive, oldest first.
+    /// The segments of the index, which cover consecutive revisions, oldest first.
     segments: VecDeque<Segment>,
-    /// It covers the revisions after the first, up to the second.
+    /// The revisions that the index covers: those after the first value, up to and including the
+    /// second.
     covers: (u64, u64),
 }
 
@@ -36,18 +40,21 @@ struct Segment {
     subnets: BTreeMap<Key, Changes>,
 }
 
-/// Of one subnet.
+/// The address changes of one subnet within one segment of the index.
 #[derive(Debug, Default)]
 struct Changes {
-    /// Two varints each: the step in revisions (below it one bit for "used afterwards" and four for the earlier state), and the address XOR the previous one.
+    /// The changes, each encoded as two varints. The first holds the distance to the previous
+    /// revision, followed by one bit for "used afterwards" and four bits for the earlier state. The
+    /// second is the address XOR the previous address.
     packed: Vec<u8>,
     previous: (u64, u128),
     hours: Vec<Hour>,
-    /// The same for the ranges that were asked for since the last change.
+    /// A cache of the hourly totals for specific address ranges. It is cleared whenever a change is
+    /// added.
     hours_within: BTreeMap<Vec<AddressRange>, Vec<Hour>>,
 }
 
-/// Consecutive changes in one hour.
+/// The number and the net effect of consecutive address changes within one hour.
 #[derive(Clone, Copy, Debug)]
 struct Hour {
     since_1970: u64,
@@ -56,7 +63,8 @@ struct Hour {
 }
 
 impl Index {
-    /// Works towards covering the revisions after `after`, up to `until`. False: the time was up first. Blocks.
+    /// Extends the index to the revisions after `after`, up to `until`. Returns false if `SLICE`
+    /// ran out before that was done. Blocks the thread while it reads the history.
     pub(crate) fn cover(
         &mut self,
         store: &HistoryReader,
@@ -82,7 +90,8 @@ impl Index {
         Ok(true)
     }
 
-    /// How many events [`Self::cover`] would have to read.
+    /// Returns how many events [`Self::cover`] would still have to read for this range of
+    /// revisions.
     pub(crate) fn missing(&self, after: u64, until: u64) -> u64 {
         if self.segments.is_empty() {
             return until.saturating_sub(after);
@@ -90,7 +99,7 @@ impl Index {
         self.covers.0.saturating_sub(after) + until.saturating_sub(self.covers.1)
     }
 
-    /// How many events it has read.
+    /// Returns the number of events that the index covers.
     pub fn groups(&self) -> usize {
         self.segments.iter().map(|segment| segment.groups).sum()
     }
@@ -114,7 +123,8 @@ impl Index {
         Ok(())
     }
 
-    /// Visits each change after a revision, oldest first, with the address and its [`state`] before.
+    /// Calls `visit` for each address change in a subnet after revision `after`, oldest first. It
+    /// gets the address and its [`state`] before the change.
     pub(crate) fn changes_after(&self, key: Key, after: u64, mut visit: impl FnMut(u128, u8)) {
         let later = self.segments.iter().filter(|segment| segment.last > after);
         for changes in later.filter_map(|segment| segment.subnets.get(&key)) {
@@ -124,7 +134,9 @@ impl Index {
         }
     }
 
-    /// The net growth of a subnet, or of these ranges of it, in each of these hours since 1970.
+    /// Returns the net change in used addresses for each hour from `first_hour` to `last_hour`,
+    /// counted from the Unix epoch. Only `ranges` are counted, or the whole subnet if that is
+    /// empty.
     pub(crate) fn growth(
         &mut self,
         key: Key,
@@ -215,7 +227,8 @@ impl Changes {
         self.hours_within.clear();
     }
 
-    /// (revision, address, the state before, growth), oldest first.
+    /// Decodes the changes as `(revision, address, state before, change in used addresses)`, oldest
+    /// first.
     fn unpacked(&self) -> impl Iterator<Item = (u64, u128, u8, i64)> {
         let (mut bytes, mut revision, mut address) = (self.packed.iter(), 0, 0);
         std::iter::from_fn(move || {
@@ -228,7 +241,8 @@ impl Changes {
         })
     }
 
-    /// No ranges = the whole subnet.
+    /// Returns the hourly totals for these address ranges, or for the whole subnet if `ranges` is
+    /// empty.
     fn within(&mut self, ranges: &[AddressRange]) -> &[Hour] {
         if !ranges.is_empty() && !self.hours_within.contains_key(ranges) {
             self.hours_within
@@ -254,7 +268,7 @@ fn is_used(side: u8) -> bool {
     side != state(Phase::Free)
 }
 
-/// The API's number of a state.
+/// Returns the number that the API uses for an address state.
 pub(crate) fn state(phase: Phase) -> u8 {
     use berth_proto::v1::AddressState as Wire;
     (match phase {

@@ -1,5 +1,6 @@
-//! The state of each address in a part of a subnet. The past is the present with all later changes undone, so it needs
-//! nothing from before the retained history.
+//! Builds an address map, which shows the state of each address in a part of a subnet. A map of a
+//! past time is the current map with all later changes undone, so it needs no history from before
+//! that time.
 
 use super::forecaster::Forecaster;
 use super::index::{Index, state};
@@ -17,16 +18,21 @@ use ipnet::IpNet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// One map shows at most 2 to this power addresses, which is a /16 in IPv4.
 const BLOCK_BITS: u8 = 16;
-/// Below the call's deadline.
+/// The time limit for building a map of a past time. It is shorter than the call's timeout.
 const LOOKUP_TIME: Duration = Duration::from_secs(6);
-/// Indexing so many takes about as long as looking a /16 up on the disk, and serves the next map too.
+/// If at most this many events are missing from the index, it is extended rather than bypassed.
+/// Indexing that many takes about as long as looking up a /16 on disk, and also speeds up the next
+/// map.
 const CATCH_UP_EVENTS_MAX: u64 = 200_000;
+/// The maximum number of map-sized blocks of a large subnet that a reply lists.
 const BLOCKS_MAX: usize = 256;
-/// A caller's clock may be so far ahead of ours.
+/// How far in the future a requested time may be, to allow for a caller whose clock is ahead of the
+/// server's.
 const CLOCKS_DIFFER_MS: u64 = 60_000;
 
-/// A part of a subnet at one revision.
+/// The state of each address in a part of a subnet, at one ledger revision.
 #[derive(Debug)]
 pub struct Map {
     row: Arc<VSwitch>,
@@ -38,7 +44,8 @@ pub struct Map {
 }
 
 impl Map {
-    /// Of the phases' revision; none if the CIDR has nothing in common with the vSwitch. It takes too long for the raft thread.
+    /// Builds the current map of a vSwitch, or of its part in `cidr`. Returns `None` if `cidr` does
+    /// not overlap the vSwitch. This takes too long to run on the raft thread.
     pub fn of(
         (phases, revision): (&Phases, Revision),
         row: &Arc<VSwitch>,
@@ -69,7 +76,7 @@ impl Map {
         })
     }
 
-    /// Goes back to a wall time.
+    /// Turns this map into the map at the earlier time `wall_ms`, by undoing all later changes.
     pub async fn rewind(
         mut self,
         history: &Reader,
@@ -107,7 +114,8 @@ impl Map {
         Ok(map)
     }
 
-    /// An address's first change after the revision says what it was at the revision.
+    /// Rewinds the map to `revision` using the index. Each address gets the state it had before its
+    /// first change after that revision.
     fn undo(&mut self, index: &Index, revision: u64) {
         let (first, last) = self.part.span();
         let mut undone = vec![false; self.states.len()];
@@ -125,7 +133,8 @@ impl Map {
         self.revision = Revision(revision);
     }
 
-    /// As [`Map::undo`], but reads each address' first change from the disk. False: the time was up first.
+    /// Like [`Map::undo`], but reads each address's first later change from the history on disk.
+    /// Returns false if the deadline passes first.
     fn look_up(
         &mut self,
         store: &HistoryReader,
@@ -167,7 +176,8 @@ impl Map {
         Ok(true)
     }
 
-    /// None = the row has not changed since.
+    /// Returns the vSwitch's row as it was at the map's revision, or `None` if it has not changed
+    /// since.
     async fn earlier_row(&self, history: &Reader) -> Result<Option<Arc<VSwitch>>, Failure> {
         let next = Query {
             subject: Subject::VSwitch(self.row.name.clone()),
@@ -187,7 +197,8 @@ impl Map {
             }))
     }
 
-    /// A vSwitch's id is the revision that created it.
+    /// Returns the earliest time for which this vSwitch has a map, by looking up the revision that
+    /// created it. That revision is the vSwitch's ID.
     async fn earliest_wall_ms(&self, history: &Reader) -> Result<u64, Failure> {
         Ok(history
             .wall_ms(Revision(self.row.id.0))
@@ -195,7 +206,7 @@ impl Map {
             .unwrap_or_else(now_wall_ms))
     }
 
-    /// As the API has it.
+    /// Converts the map to its API message.
     pub async fn shown(self, history: &Reader) -> Result<v1::AddressMap, Failure> {
         let earliest_wall_ms = self.earliest_wall_ms(history).await?;
         blocking(move || {
@@ -251,7 +262,8 @@ fn check_moment(wall_ms: u64, earliest_wall_ms: u64) -> Result<(), Refusal> {
     })
 }
 
-/// The largest part of a network around an address that one map shows.
+/// Returns the block of `cidr` that contains the address `at`, and that is as large as one map can
+/// show.
 fn block(cidr: IpNet, at: u128) -> Option<IpNet> {
     let length = cidr.prefix_len().max(cidr.max_prefix_len() - BLOCK_BITS);
     Some(IpNet::new(address(at), length).ok()?.trunc())

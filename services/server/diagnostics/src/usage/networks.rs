@@ -1,4 +1,5 @@
-//! Counts a subnet by the parts that its networks may use. A subnet without limited networks costs no walk over addresses.
+//! Counts a subnet's usage separately for the address ranges that its networks are limited to.
+//! Individual addresses are only scanned if some network has such a limit.
 
 use super::Fill;
 use berth_domain::Ledger;
@@ -14,21 +15,21 @@ pub(super) struct SubnetUse<'a> {
     excluded: &'a [AddressRange],
     subnet: Subnet,
     counts: FamilyCounts,
-    /// The ranges that are in use, with their networks.
+    /// The sets of address ranges that are in use, each with the networks that are limited to it.
     parts: BTreeMap<Vec<AddressRange>, Vec<NetworkName>>,
-    /// No network that may use the whole subnet has a pod.
+    /// True if all pods in the subnet belong to networks that are limited to certain ranges.
     is_limited: bool,
 }
 
-/// What lives in one network's ranges.
+/// The pods and claims that have addresses in one network's ranges.
 struct Occupancy<'a> {
     stored: &'a NetworkRanges,
-    /// Those within the subnet.
+    /// The network's ranges, clipped to the subnet.
     ranges: Vec<AddressRange>,
     pods: u128,
     has_claims: bool,
     has_other_pods: bool,
-    /// Of its pods without claims.
+    /// The newest generation among the network's pods that have no claim.
     newest: Generation,
     places: BTreeSet<(NodeId, &'a Namespace, &'a InterfaceName)>,
 }
@@ -40,7 +41,8 @@ fn span(range: &AddressRange) -> (u128, u128) {
 impl<'a> SubnetUse<'a> {
     pub(super) fn of(ledger: &'a Ledger, row: &'a VSwitch, subnet: &Subnet) -> Option<Self> {
         let counts = *ledger.counts(row.id)?.family(subnet.family())?;
-        // During a recovery nothing is free, in any range.
+        // Ignore the networks' ranges during a recovery, because no address is free in any of them
+        // then.
         let stored = row.networks().iter().filter(|_| !ledger.is_recovering());
         let all: Vec<_> = stored
             .map(|one| Occupancy::of(ledger, one, subnet))
@@ -61,7 +63,9 @@ impl<'a> SubnetUse<'a> {
         })
     }
 
-    /// The whole subnet is left out if no pod can use all of it, unless it is fuller than its parts.
+    /// Returns the usage of each range that networks are limited to, and of the whole subnet. The
+    /// whole subnet is left out if no pod can use all of it, unless it is fuller than each of its
+    /// parts.
     pub(super) fn fills(&self, row: &Arc<VSwitch>) -> Vec<Fill> {
         let usable = self.counts.size.saturating_sub(self.counts.excluded);
         let whole = Fill {
@@ -90,7 +94,7 @@ impl<'a> SubnetUse<'a> {
         fills
     }
 
-    /// The free addresses that the pods of some network can get.
+    /// Returns the number of free addresses that the pods of at least one network can get.
     pub(super) fn available(&self) -> u128 {
         if !self.is_limited {
             return self.counts.free;
@@ -99,7 +103,7 @@ impl<'a> SubnetUse<'a> {
         usable.saturating_sub(used)
     }
 
-    /// (usable, used)
+    /// Counts the addresses in these ranges, and returns `(usable, used)`.
     fn count(&self, ranges: Vec<AddressRange>) -> (u128, u128) {
         let (usable, phases) = (without(ranges, self.excluded), self.ledger.phases());
         let rows = usable.iter().flat_map(|range| phases.span(span(range)));
@@ -145,7 +149,8 @@ impl<'a> Occupancy<'a> {
         found
     }
 
-    /// Nobody reports that a definition was deleted or moved to other addresses, so its pods have to show it.
+    /// Returns true if this network's ranges still seem to be in use. The servers are not told when
+    /// a CNI configuration is deleted or gets other ranges, so this is inferred from its pods.
     fn is_in_use(&self, all: &[Self]) -> bool {
         let is_successor = |other: &Self| {
             other.stored.network == self.stored.network

@@ -1,4 +1,4 @@
-//! How much of its quota a namespace uses.
+//! Computes how much of its address quota each namespace uses.
 
 use super::WARNING_PERCENT;
 use berth_domain::Ledger;
@@ -6,19 +6,19 @@ use berth_domain::ledger::QuotaUsage;
 use berth_domain::row::Quota;
 use std::sync::Arc;
 
-/// One of a quota's two limits.
+/// The usage of one of a quota's two limits: all addresses, or static addresses.
 #[derive(Clone, Debug)]
 pub struct Limit {
-    /// Whose limit it is.
+    /// The quota that this limit belongs to.
     pub quota: Arc<Quota>,
-    /// As `berthctl quota set` names it: "addresses" or "static-addresses".
+    /// The limit's name as `berthctl quota set` uses it: "addresses" or "static-addresses".
     pub name: &'static str,
     used: u32,
     allowed: u32,
 }
 
 impl Limit {
-    /// Of every namespace.
+    /// Returns the limits of all namespaces' quotas, with their usage.
     pub fn all(ledger: &Ledger) -> Vec<Self> {
         let usages = ledger
             .quotas()
@@ -26,7 +26,8 @@ impl Limit {
         usages.flat_map(|usage| Self::of(&usage)).collect()
     }
 
-    /// A limit of 0 is left out: it forbids addresses on purpose, and would warn forever.
+    /// Returns the limits of one quota, with their usage. A limit of 0 is left out, because it
+    /// forbids addresses on purpose and would cause a permanent warning.
     pub fn of(usage: &QuotaUsage) -> Vec<Self> {
         let quota = &usage.quota;
         let both = [
@@ -48,12 +49,14 @@ impl Limit {
         limits.collect()
     }
 
-    /// Above 1 if the limit was lowered below the use.
+    /// Returns the used fraction of the limit. It is above 1 if the limit was lowered below the
+    /// current usage.
     pub fn ratio(&self) -> f64 {
         f64::from(self.used) / f64::from(self.allowed)
     }
 
-    /// None while there is enough room. The alert BerthQuotaNearlyFull has the same threshold.
+    /// Returns a warning if the limit is nearly or fully used. The alert BerthQuotaNearlyFull uses
+    /// the same threshold.
     pub fn warning(&self) -> Option<String> {
         let Self {
             quota,

@@ -1,4 +1,5 @@
-//! Walks over a frozen ledger: the search box, and who has the most addresses.
+//! Queries that scan a snapshot of the whole ledger: the console's search, and the list of the
+//! largest consumers of addresses.
 
 use berth_domain::Ledger;
 use berth_domain::address::parse;
@@ -11,6 +12,7 @@ use ipnet::IpNet;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+/// The maximum number of search results of each kind.
 const MATCHES_MAX: usize = 25;
 
 struct Search<'a> {
@@ -18,7 +20,8 @@ struct Search<'a> {
     answer: v1::ListMatchesResponse,
 }
 
-/// What the text names: as an address, a network or a MAC if it is one, and as a part of a name.
+/// Searches the ledger for `text`. It is matched as an address, a network or a MAC address if it is
+/// one, and always as a part of a name.
 pub fn matches(
     ledger: &Ledger,
     facts: &Facts,
@@ -102,7 +105,8 @@ impl Search<'_> {
         self.add("cidr", &mut common);
     }
 
-    /// Colons, dashes, Cisco's dots, or nothing between the digits.
+    /// Adds the ENIs and outside hosts that have this MAC address. Its digits may be separated by
+    /// colons, dashes, dots or nothing.
     fn mac(&mut self, text: &str) {
         let digits = |text: &str| text.replace([':', '-', '.', ' '], "").to_ascii_lowercase();
         let (ledger, wanted) = (self.ledger, digits(text));
@@ -193,10 +197,12 @@ fn allocations(ledger: &Ledger) -> impl Iterator<Item = (&Node, &Allocation)> {
     })
 }
 
-/// The name under which an allocation is counted.
+/// A function that returns the name under which an allocation is counted, such as its namespace or
+/// node.
 pub type Grouping = for<'a> fn(&'a Ledger, &'a Node, &'a Allocation) -> &'a str;
 
-/// By the API's word for it.
+/// Returns the grouping that a request names, such as "namespace", "node" or "vswitch", or `None`
+/// if the name is unknown.
 pub fn grouping(word: &str) -> Option<Grouping> {
     Some(match word.trim().to_lowercase().as_str() {
         "" | "namespace" | "namespaces" | "ns" => |_, _, row| row.pod.namespace.as_str(),
@@ -210,7 +216,8 @@ pub fn grouping(word: &str) -> Option<Grouping> {
     })
 }
 
-/// The largest first.
+/// Counts the addresses in use for each group, optionally in only one vSwitch. Returns the largest
+/// consumers first.
 pub fn consumers(ledger: &Ledger, by: Grouping, vswitch: Option<VSwitchId>) -> Vec<v1::Consumer> {
     let mut counted: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     for (node, row) in

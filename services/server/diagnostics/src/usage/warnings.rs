@@ -1,4 +1,5 @@
-//! Findings about subnets, quotas, holders and servers. They get no Kubernetes events.
+//! Findings about subnets, quotas, servers, and addresses that are leaked or lost. These are not
+//! published as Kubernetes events.
 
 use super::Fill;
 use super::forecast::present;
@@ -19,20 +20,27 @@ use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use std::time::Duration;
 
+/// How long before a server certificate expires, or a reservation ends, a warning is shown.
 const SOON: Duration = Duration::from_secs(7 * 86_400);
-/// A new CA has to reach every client first, which takes longer than a renewal.
+/// How long before a CA certificate expires a warning is shown. This is earlier than for other
+/// certificates, because a new CA must first be distributed to every client.
 const AUTHORITY_SOON: Duration = Duration::from_secs(30 * 86_400);
+/// The smallest jump of the leader's clock that is reported.
 const CLOCK_STEP_MIN_MS: u64 = 60_000;
+/// How long a jump of the leader's clock is reported: one day.
 const CLOCK_STEP_SHOWN_MS: u64 = 86_400_000;
+/// A server reports that its disk is running short if less than this is free.
 const DISK_SHORT_BYTES: u64 = 2 << 30;
+/// A member that lags behind the leader by this many log entries is reported.
 const BEHIND_ENTRIES: u64 = 10_000;
-/// The operator has reported a new pod by then.
+/// An allocation must be at least this old to be reported as leaked. By then the operator has had
+/// time to report its pod.
 const REPORTED_MS: u64 = 60_000;
 
-/// A replica's certificates, by listener.
+/// A replica's own TLS certificates, each with the name of the listener that uses it.
 pub type OwnCertificates = Vec<(&'static str, Certificates)>;
 
-/// What this replica knows, also as a follower.
+/// Returns the findings that this replica can determine by itself, which also works on a follower.
 pub async fn list(
     backend: &Backend,
     certificates: &OwnCertificates,
@@ -63,7 +71,8 @@ pub async fn list(
     .await
 }
 
-/// The findings about allocations and claims whose pods the leader's facts lack.
+/// Returns the findings about allocations and claims whose pods no longer exist according to the
+/// operator. Only the leader has that information.
 pub(crate) async fn without_pods(backend: &Backend) -> Result<Vec<Finding>, Failure> {
     let facts = backend.reads.facts().clone();
     let found = backend.reads.read_frozen(move |ledger, _| {
@@ -73,7 +82,7 @@ pub(crate) async fn without_pods(backend: &Backend) -> Result<Vec<Finding>, Fail
     found.await
 }
 
-/// Of a subnet that still has room, and will not have for long.
+/// Reports a subnet that still has free addresses, but is forecast to be full soon.
 fn running_out(forecast: &v1::Forecast, ledger: &Ledger) -> Option<Finding> {
     let when = match forecast.full_in_days.filter(|_| forecast.running_out)? {
         ..=0.0 => "at its next peak".to_owned(),
@@ -100,12 +109,14 @@ fn running_out(forecast: &v1::Forecast, ledger: &Ledger) -> Option<Finding> {
     )
 }
 
-/// Tells the subnets and ranges of one vSwitch apart.
+/// Returns the range or CIDR that a forecast is about, which distinguishes the findings of the same
+/// vSwitch.
 fn part(of: &v1::Forecast) -> &str {
     of.ranges.first().unwrap_or(&of.cidr)
 }
 
-/// "10.0.3.0/24", or "the range 10.0.3.9-10.0.3.20 of network lan".
+/// Describes what a forecast is about, such as "10.0.3.0/24" or "the range 10.0.3.9-10.0.3.20 of
+/// network lan".
 fn subject(of: &v1::Forecast) -> String {
     let networks = of.networks.join(", ");
     match of.ranges.as_slice() {
@@ -115,7 +126,8 @@ fn subject(of: &v1::Forecast) -> String {
     }
 }
 
-/// How to get more addresses. A cloud's vSwitch cannot grow.
+/// Returns advice on how to get more addresses. A cloud vSwitch cannot be enlarged, so it needs a
+/// second one.
 fn more_room(of: &v1::Forecast, row: &VSwitch) -> String {
     if !of.ranges.is_empty() {
         return "widen the range in the network's CNI configuration; Berth sees that with the network's next pod".to_owned();
@@ -129,7 +141,7 @@ fn more_room(of: &v1::Forecast, row: &VSwitch) -> String {
     format!("{widen}, or add a vSwitch to its zone")
 }
 
-/// Returns the member's name, or its id if the ledger does not have it yet.
+/// Returns the member's name, or its ID if it is not registered in the ledger yet.
 pub fn member_name(ledger: &Ledger, id: u64) -> String {
     ledger
         .member(MemberId(id))
@@ -319,7 +331,8 @@ fn reservations(ledger: &Ledger) -> impl Iterator<Item = Finding> {
     })
 }
 
-/// Allocations of pods that Kubernetes no longer has. Only the leader has the facts.
+/// Returns the allocations of pods that no longer exist in Kubernetes. This only finds any on the
+/// leader, which has the operator's reports.
 fn leaked<'a>(ledger: &'a Ledger, facts: &'a Facts) -> impl Iterator<Item = &'a Allocation> {
     let settled = now_wall_ms().saturating_sub(REPORTED_MS);
     let fact = |row: &Allocation| {
@@ -333,14 +346,16 @@ fn leaked<'a>(ledger: &'a Ledger, facts: &'a Facts) -> impl Iterator<Item = &'a 
         let named = ledger
             .node_allocations(node.id)
             .filter(move |row| row.bound_wall_ms < settled && !row.pod.name.as_str().is_empty());
-        // A node belongs to one Kubernetes cluster.
+        // Skip the rest of a node's allocations once one has no usable report, because they all
+        // belong to the same Kubernetes cluster.
         named
             .map(move |row| (&**row, fact(row)))
             .take_while(|(_, fact)| !matches!(fact, Some(Lookup::NoSource | Lookup::Missing(_))))
     });
     let missing = looked_up.filter_map(|(row, fact)| match fact? {
         Lookup::Gone(_) => Some(row),
-        // A StatefulSet's next pod has the same name.
+        // A pod of this name exists, but it is a different one if its UID differs. A StatefulSet's
+        // replacement pod has the same name.
         Lookup::Known(fact, _) => Some(row)
             .filter(|row| !fact.uid.is_empty() && !["", &fact.uid].contains(&row.pod.uid.as_str())),
         _ => None,
@@ -349,7 +364,7 @@ fn leaked<'a>(ledger: &'a Ledger, facts: &'a Facts) -> impl Iterator<Item = &'a 
 }
 
 fn leak(row: &Allocation) -> Finding {
-    // By address, because a newer pod may have the same name.
+    // Refer to the allocation by its address, because a newer pod may have the same name.
     let address = row.addresses.first().map(ToString::to_string);
     let address = address.unwrap_or_default();
     let message = format!(

@@ -1,4 +1,5 @@
-//! Finds claims that have outlived their workload or namespace. Only a person ends them, because a restore may bring that back.
+//! Finds orphaned claims, whose workload or namespace no longer exists. They are only reported and
+//! never deleted automatically, because a restore may bring the workload back.
 
 use super::Workloads;
 use crate::finding::{Finding, Subject};
@@ -13,17 +14,20 @@ use berthd_facts::{Lookup, NamedPod};
 use std::collections::BTreeMap;
 
 impl Workloads<'_> {
-    /// What is gone, if the claim is an orphan: "StatefulSet/db" or "namespace shop". A template's slots are orphans all together.
+    /// If the claim is orphaned, returns what no longer exists, such as "StatefulSet/db" or
+    /// "namespace shop". The slots of a template only count as orphaned all together.
     pub fn orphaned_by(&self, claim: &Claim) -> Option<String> {
         if !self.is_vacant(claim) {
             return None;
         }
-        // The operator would create a declared claim again.
+        // A claim that a custom resource declares is not orphaned, because the operator would
+        // create it again.
         self.missing_owner(claim)
             .filter(|_| !self.facts.is_declared(&claim.name))
     }
 
-    /// A template has one finding of its own for all its slots.
+    /// Returns the finding for an orphaned claim. A template's slots are skipped, because the
+    /// template gets one finding for all of them.
     pub(crate) fn orphan_finding(&self, claim: &Claim) -> Option<Finding> {
         let name = &claim.name;
         if name.template().is_some() {
@@ -48,7 +52,8 @@ impl Workloads<'_> {
             let gone = self
                 .facts
                 .missing_owner(&name.cluster, &name.namespace, workload)?;
-            // Rows of release 0.6.0 lack the API group, so only its pods show that a custom resource exists.
+            // Also check that no pod belongs to this workload. Claims written by release 0.6.0 lack
+            // the workload's API group, so only its pods show that a custom resource still exists.
             let is_its = |pod: &NamedPod| pod.fact.workload() == gone;
             (!self.pods(&name.cluster, &name.namespace).iter().any(is_its)).then_some(gone)
         };
@@ -70,15 +75,17 @@ impl Workloads<'_> {
                 .without_owner(name)
                 .map(|_| "its IPAMClaim".into()),
             ClaimIdentity::Key(key) => {
-                // A key that a person has made belongs to its namespace, whichever workload used it last. So does any key while
-                // the operator may not read CronJobs, which have no pods between their runs.
+                // Decide whether this key claim belongs to its last workload or to its namespace. A
+                // manually created key belongs to the namespace. So does every key while the
+                // operator cannot read CronJobs, because those have no pods between their runs.
                 let follows_workload =
                     claim.first_add_wall_ms != 0 && self.facts.has_all(&name.cluster, "CronJob");
                 let gone = missing(if follows_workload { last_workload } else { "" })?;
                 (!self.is_asked_for(claim, key)).then_some(gone)
             }
             _ if !matches!(self.facts.of_claim(name), Some(Lookup::Gone(_))) => None,
-            // Only a StatefulSet's pods have this policy, so it needs no recorded owner.
+            // Derive the owner from the pod's name if none is recorded. Only the pods of a
+            // StatefulSet can have this release policy.
             _ if last_workload.is_empty() && claim.policy == Policy::OnScaleDown => {
                 let (set, _) = stateful_set_of(name.pod()?)?;
                 missing(&set)
@@ -87,7 +94,8 @@ impl Workloads<'_> {
         }
     }
 
-    /// Whether a pod or a pod template of the claim's namespace names its key or its address.
+    /// Returns true if a pod or a pod template in the claim's namespace has an annotation that
+    /// names the claim's key or address.
     fn is_asked_for(&self, claim: &Claim, key: &ClaimKey) -> bool {
         let name = &claim.name;
         let mut pods = self.pods(&name.cluster, &name.namespace).iter();
@@ -99,7 +107,9 @@ impl Workloads<'_> {
     }
 }
 
-/// Errs on the side of keeping a claim: any interface counts, any place in a list, and other address managers' annotations.
+/// Returns true if these annotations name the claim's key or address. To avoid false orphans, this
+/// counts annotations for any interface, any position in a list, and other IPAM plugins'
+/// annotations.
 fn names(annotations: &BTreeMap<String, String>, claim: &Claim, key: &ClaimKey) -> bool {
     let has_address = |list: AddressList| {
         let mut ranges = list.ranges().into_iter();

@@ -1,4 +1,5 @@
-//! Finds claim templates that miss their pods. A workload that merely has no pods at the moment is in order.
+//! Finds claim templates that fail to select their pods, for example because of a typo. A workload
+//! that simply has no pods at the moment is not reported.
 
 use super::Workloads;
 use crate::finding::{Finding, Subject};
@@ -9,7 +10,7 @@ use berth_domain::row::{Claim, ClaimTemplate};
 use berth_domain::workload::{is_same, split};
 use berth_proto::v1::WorkloadFact;
 
-/// Names that differ by more letters are no typing mistake.
+/// The largest edit distance at which a workload's name is suggested as the correction of a typo.
 const TYPOS_MAX: usize = 2;
 
 impl Workloads<'_> {
@@ -41,7 +42,9 @@ impl Workloads<'_> {
                 .any(|one| one.name == name && !one.pod_labels.is_empty())
         };
         let mut last_owners = self.slots(row).filter_map(Claim::owners);
-        // Pods of other kinds may come and go unseen, so labels that have worked are doubted only if their workload has changed.
+        // Decide whether the labels are to blame. Pods of unwatched workload kinds may come and go
+        // unnoticed, so labels that matched before are only suspected if their workload exists and
+        // no longer has them.
         let has_wrong_labels = is_known(&workload)
             || last_owners.any(|owners| workload.is_empty() && is_known(owners.workload()))
             || workload.is_empty() && is_new && self.facts.has_all(&name.cluster, "CronJob");
@@ -52,7 +55,8 @@ impl Workloads<'_> {
                 option = "--pod-labels LABELS".into();
                 "no pod or pod template has these labels".into()
             }
-            // The facts lack this kind, so only a similar name shows a mistake.
+            // The operator does not report workloads of this kind, so only a workload with a
+            // similar name can reveal a mistake.
             None if is_new && !workload.starts_with("CronJob/") => {
                 format!("the workload is probably {}", meant?)
             }
@@ -89,7 +93,8 @@ impl Workloads<'_> {
         )
     }
 
-    /// The namespace's workload with the most similar name, among those that no template names.
+    /// Returns the workload that the template's author probably meant: the one in its namespace
+    /// with the most similar name, among those that no template names.
     fn meant_workload<'a>(
         &'a self,
         row: &ClaimTemplate,
@@ -106,7 +111,8 @@ impl Workloads<'_> {
         let all = pods
             .map(|pod| pod.fact.workload())
             .chain(known.iter().map(|one| one.name.as_str()));
-        // A Deployment's pods count as its own, and not as its ReplicaSet's.
+        // If the template names a ReplicaSet, compare the name of its Deployment instead. A
+        // Deployment's pods count as belonging to the Deployment, not to its ReplicaSet.
         let parent = typed.rsplit_once('-').filter(|_| kind == "ReplicaSet");
         let typed = parent.map_or(typed, |(parent, _)| parent);
         let measured = all.map(|workload| (changes(typed, split(workload).1), workload));
