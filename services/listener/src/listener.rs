@@ -1,4 +1,5 @@
-//! A port: bound early, so that one in use is found before anything else starts, and served later.
+//! A TCP listener that is bound early and served later, so that a port which is already in use is
+//! detected before anything else starts.
 
 use crate::slots::{Slot, Slots};
 use crate::{Acceptor, Credential};
@@ -14,55 +15,63 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tracing::warn;
 
-/// Out of descriptors, say: trying again at once would only burn a core.
+/// The pause after a failed `accept`, for example when the process is out of file descriptors.
+/// Retrying immediately would only waste CPU time.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Connections that the kernel queues. It drops further ones, and a probe would then lose a second.
+/// The number of pending connections that the kernel queues. It drops any further ones, which would
+/// delay a health probe by a second.
 const BACKLOG: i32 = 4_096;
-/// Between two warnings that the port is full.
+/// The minimum time between two warnings that a port has reached its connection limit.
 const WARN_EVERY: Duration = Duration::from_secs(60);
-/// HTTP/1 has no pings, so the kernel finds out that the reader of a quiet stream has vanished.
+/// The idle time after which the kernel sends TCP keepalives on an HTTP port. HTTP/1 has no pings,
+/// so this is how a vanished client of a quiet stream is detected.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(60);
 
-/// Who connects, which decides how many may.
+/// The kind of clients that a port serves, which determines its connection limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// Nodes and people. Each node has two connections.
+    /// The gRPC port for nodes and administrators. Each node opens two connections.
     Clients,
-    /// The other replicas of the cluster.
+    /// The port for the cluster's other server replicas.
     Peers,
-    /// Probes, scrapes and browsers.
+    /// The HTTP port for health probes, metrics scrapes and browsers.
     Http,
 }
 
-/// An address that is bound and not served yet.
+/// A TCP port that is bound, but does not serve connections until `serve` is called.
 pub struct Listener {
     listener: TcpListener,
     port: Port,
-    /// Where it is bound; with the port, if 0 was asked for.
+    /// The address that the listener is bound to. If port 0 was requested, this has the port that
+    /// the kernel chose.
     pub address: SocketAddr,
 }
 
-/// With or without TLS.
+/// A connection's byte stream, with or without TLS.
 pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// An accepted connection, after its TLS handshake.
+/// An accepted connection whose TLS handshake, if any, has completed.
 pub struct Connection {
-    /// To read and write.
+    /// The stream for reading from and writing to the client.
     pub socket: Box<dyn Socket>,
-    /// Hold it for as long as the socket.
+    /// This connection's place within the port's connection limit. Keep it for as long as the
+    /// socket is open.
     pub slot: Slot,
-    /// None in clear text, or if the acceptor asks for no certificate.
+    /// The client's certificate. `None` without TLS, or if the acceptor does not ask for a client
+    /// certificate.
     pub credential: Option<Credential>,
-    /// The address that was called.
+    /// The local address that the client connected to.
     pub local: SocketAddr,
-    /// Changes when the port shuts down, which waits until this is dropped.
+    /// Signals a change when the listener shuts down. The shutdown then waits until this receiver
+    /// is dropped.
     pub closing: watch::Receiver<()>,
 }
 
 impl Port {
-    /// All ports together leave an eighth of the process's descriptors for its files and its own calls.
+    /// Returns the port's connection limit, based on the process's limit on file descriptors. All
+    /// ports together leave an eighth of the descriptors for files and outgoing connections.
     fn capacity(self) -> usize {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let capacity = match self {
@@ -83,7 +92,8 @@ impl Port {
 }
 
 impl Listener {
-    /// "[::]" is every address of both families; on a machine without IPv6, every IPv4 address.
+    /// Binds the address. "[::]" means every address of both IP families, and falls back to every
+    /// IPv4 address on a machine without IPv6.
     pub async fn bind(address: SocketAddr, port: Port) -> io::Result<Self> {
         let every = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), address.port());
         let listener = match TcpListener::bind(address).await {
@@ -98,7 +108,8 @@ impl Listener {
         })
     }
 
-    /// A second handle of the port, which stays bound until both are dropped.
+    /// Returns a second handle to the same socket. The port stays bound until both handles are
+    /// dropped.
     pub fn try_clone(&self) -> io::Result<Self> {
         let socket = self.listener.as_fd().try_clone_to_owned()?;
         Ok(Self {
@@ -107,7 +118,8 @@ impl Listener {
         })
     }
 
-    /// Handles each connection in its own task, until `shutdown` is done and all have ended.
+    /// Accepts connections and runs `handle` for each in its own task. Returns once `shutdown` has
+    /// completed and all connections have ended.
     pub async fn serve<F: Future<Output = ()> + Send>(
         self,
         acceptor: Option<Acceptor>,
@@ -165,7 +177,8 @@ impl Listener {
     }
 }
 
-/// None if the other side is not let in, or has gone.
+/// Configures a new connection, and performs its TLS handshake if there is an acceptor. Returns
+/// `None` if the client is rejected or disconnects, or if the listener shuts down.
 async fn open(
     port: Port,
     stream: TcpStream,
@@ -177,7 +190,8 @@ async fn open(
     let (socket, credential): (Box<dyn Socket>, _) = match acceptor {
         None => (Box::new(stream), None),
         Some(acceptor) => {
-            // Boxed, so that a handshake's memory is not kept for the connection's life.
+            // Box the handshake's future, so that its memory is freed afterwards instead of being
+            // kept for the connection's lifetime.
             let (stream, credential) = tokio::select! {
                 accepted = Box::pin(acceptor.accept(stream)) => accepted?,
                 _ = closing.changed() => return None,

@@ -1,19 +1,22 @@
-//! Counts a port's connections, and makes room for a new one when it is full.
+//! Limits the number of connections on a port. When the port is full, it closes the least recently
+//! used connection to make room for a new one.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// Limits the connections of one port, and knows which may be closed to make room.
+/// Limits the number of connections on one port, and tracks which of them may be closed to make
+/// room.
 pub(crate) struct Slots {
     permits: Arc<Semaphore>,
-    /// Those that may be closed, by when they were last used.
+    /// The connections that may be closed to make room, least recently used first. Sending on a
+    /// connection's channel closes it.
     evictable: Mutex<BTreeMap<u64, oneshot::Sender<()>>>,
     uses: AtomicU64,
 }
 
-/// A connection's place. Dropping it frees the place.
+/// One connection's place within a port's connection limit. Dropping it frees the place.
 pub struct Slot {
     slots: Arc<Slots>,
     last_use: AtomicU64,
@@ -33,12 +36,15 @@ impl Slots {
         self.permits.available_permits() == 0
     }
 
-    /// A place, and the signal to give it up. Waits only while all others are kept.
+    /// Takes a slot for a new connection, and returns it with a receiver that signals when the
+    /// connection must close. If the port is full, evicts the least recently used connection. Has
+    /// to wait for a connection to end only if none may be evicted.
     pub(crate) async fn take(self: &Arc<Self>) -> (Slot, oneshot::Receiver<()>) {
         if self.is_full()
             && let Some((_, evict)) = self.evictable().pop_first()
         {
-            // If it has ended by itself, its place is free anyway.
+            // Ignore a failure to send. The connection has then already ended, so its slot is free
+            // anyway.
             evict.send(()).unwrap_or_default();
         }
         let permit = Arc::clone(&self.permits).acquire_owned().await;
@@ -64,12 +70,12 @@ impl Slots {
 }
 
 impl Slot {
-    /// The connection is never closed to make room.
+    /// Marks this connection as one that is never closed to make room for another.
     pub fn keep(&self) {
         self.dequeue();
     }
 
-    /// It was used just now, so all others go first.
+    /// Marks this connection as just used, so that it is the last to be closed to make room.
     pub(crate) fn touch(&self) {
         if let Some(evict) = self.dequeue() {
             let number = self.slots.enqueue(evict);
