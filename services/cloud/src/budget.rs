@@ -1,15 +1,20 @@
-//! One budget of cloud calls for the whole cluster: how many calls of which action may go out, and whose come first.
+//! The rate limiter (budget) for all of the cluster's cloud API calls. It decides how many calls of
+//! each action may be sent, and in which order.
 //!
-//! Pure: monotonic time and numbers that spread retries come in, tickets go out. The leader has one; a new leader begins with a
-//! full one, which a throttling answer corrects within one call.
+//! This code does no I/O. It takes the monotonic time and jitter values as arguments, and returns
+//! the tickets of the calls that may be sent. Only the leader has a budget. A new leader starts
+//! with a full one, and the first throttling response corrects that if necessary.
 //!
-//! * Each action has a token bucket. Burst and rate together are what the cloud allows in a minute, so that no sliding minute has
-//!   more; Terway gives the whole minute as burst, and twice the limit may go out.
-//! * Lanes are served in order of [`Lane`]; in a lane one owner after the other, so that nothing waits behind another node's job.
-//!   Every [`TURN_OF_OTHERS`]th grant of an action goes to a lower lane that waits, to one after the other: nothing starves.
-//! * A throttling answer halves the action's rate and stops it for a while that doubles; the rate comes back by and by
-//!   (additive increase, multiplicative decrease; the stop has "full jitter" as in the AWS Architecture Blog, 2015).
-//! * When calls fail, [`Level`] says what is still done.
+//! * Each action has a token bucket. Its burst and its rate add up to the cloud's limit per minute,
+//!   so that no sliding minute exceeds the limit. (Terway allows a whole minute's calls as a burst,
+//!   and so may send twice the limit.)
+//! * Calls are served by priority, in the order of [`Lane`]. Within a lane, the nodes take turns,
+//!   so that no node waits behind all jobs of another. Every [`TURN_OF_OTHERS`]th call of an action
+//!   goes to one of the lower lanes in turn, so that none starves.
+//! * A throttling response halves the action's rate, and pauses the action for a time that doubles
+//!   with each such response. The rate then recovers gradually. This is additive increase and
+//!   multiplicative decrease, with jitter as in the AWS Architecture Blog (2015).
+//! * When many calls fail, the [`Level`] restricts which calls are still sent.
 
 mod bucket;
 mod level;
@@ -25,50 +30,53 @@ use level::Levels;
 use queue::Queue;
 use std::collections::BTreeMap;
 
-/// Of so many grants of one action, one goes to a lower lane than the first that waits for it.
+/// Every 20th call of an action goes to a lower-priority lane if one is waiting, so that no lane
+/// starves.
 pub const TURN_OF_OTHERS: u32 = 20;
-/// Between two calls when only probes go out.
+/// The interval between two calls while the cloud API is down, and only probe calls are sent.
 const PROBE_EVERY_MS: u64 = 5_000;
 
-/// Names a call to its grant.
+/// Identifies a queued call, so that the rate limiter can report when it may be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// What a call is for. The first come first.
+/// The priority of a cloud API call, determined by its purpose. Earlier variants are served first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
     WaitingPod,
-    /// A claim's address moves, alone or with its ENI.
+    /// The call moves a claim's static address, either alone or with its ENI.
     StaticMove,
-    /// Warm addresses.
+    /// The call pre-allocates addresses or ENIs that no pod is waiting for yet.
     Refill,
-    /// What nobody needs goes back.
+    /// The call releases addresses or ENIs that are no longer needed.
     Reclaim,
     Look,
 }
 
-/// A call that waits.
+/// A request for permission to send one cloud API call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// Its name.
+    /// The ticket that identifies the call when it is granted.
     pub ticket: Ticket,
     pub action: Action,
     pub lane: Lane,
-    /// Whose: a node's number.
+    /// The ID of the node that the call is for. Within a lane, the nodes take turns.
     pub owner: u64,
 }
 
-/// How a granted call ended, as far as the budget cares.
+/// The outcome of a cloud API call, as far as it matters for rate limiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// The cloud answered, be it with a refusal.
+    /// The cloud answered, either with success or with a rejection.
     Answered,
-    /// The cloud takes no more calls.
+    /// The cloud throttled the call.
     Throttled,
-    /// It failed inside, or never answered.
+    /// The cloud had an internal error, or did not answer.
     Failed,
 }
 
+/// The rate limiter for cloud API calls. It queues the calls by action and priority, and decides
+/// when each may be sent.
 #[derive(Clone, Debug)]
 pub struct Budget {
     limits: Limits,
@@ -79,10 +87,10 @@ pub struct Budget {
     probed_at_ms: Option<u64>,
 }
 
-/// Of the lower lanes of one action.
+/// Tracks when the lower-priority lanes of one action get their next turn.
 #[derive(Clone, Copy, Debug, Default)]
 struct Turns {
-    /// Grants to the first lane since one of them had one.
+    /// The number of calls granted to the highest waiting lane since a lower lane last had a turn.
     passed_over: u32,
     last: Option<Lane>,
 }
@@ -90,7 +98,7 @@ struct Turns {
 // === impl Lane ===
 
 impl Lane {
-    /// Every one, in order.
+    /// All lanes, from the highest priority to the lowest.
     pub const ALL: [Self; 5] = [
         Self::WaitingPod,
         Self::StaticMove,
@@ -99,7 +107,7 @@ impl Lane {
         Self::Look,
     ];
 
-    /// For people: "waiting pod".
+    /// Returns the name that users see, such as "waiting pod".
     pub fn name(self) -> &'static str {
         match self {
             Self::WaitingPod => "waiting pod",
@@ -114,7 +122,7 @@ impl Lane {
 // === impl Budget ===
 
 impl Budget {
-    /// Full.
+    /// Creates a rate limiter whose token buckets are all full.
     pub fn new(limits: Limits) -> Self {
         Self {
             limits,
@@ -126,13 +134,14 @@ impl Budget {
         }
     }
 
-    /// A call waits from now on, until [`Self::grant`] names it or [`Self::withdraw`] takes it back.
+    /// Queues a call. It waits until [`Self::grant`] returns its ticket, or [`Self::withdraw`]
+    /// removes it.
     pub fn ask(&mut self, ask: Ask) {
         let queue = self.queues.entry((ask.action, ask.lane)).or_default();
         queue.push(ask.owner, ask.ticket);
     }
 
-    /// Nobody wants it any more. One that was granted, or never asked for, is left alone.
+    /// Removes a queued call that is no longer needed. Does nothing if the ticket is not queued.
     pub fn withdraw(&mut self, ticket: Ticket) {
         self.queues.values_mut().for_each(|queue| {
             queue.remove(ticket);
@@ -140,8 +149,8 @@ impl Budget {
         self.queues.retain(|_, queue| !queue.is_empty());
     }
 
-    /// It waits in this lane from now on, behind its owner's others there. One that waits in this lane or a higher one already, was
-    /// granted, or never asked for, is left alone.
+    /// Moves a queued call to a higher-priority lane, behind the same node's other calls there.
+    /// Does nothing if the call already has that priority or a higher one, or is not queued.
     pub fn hasten(&mut self, ticket: Ticket, lane: Lane) {
         let mut found = None;
         for ((action, of), queue) in &mut self.queues {
@@ -160,7 +169,7 @@ impl Budget {
         }
     }
 
-    /// Which may go out now, in order.
+    /// Removes the calls that may be sent now from the queues, and returns their tickets in order.
     pub fn grant(&mut self, now_ms: u64) -> Vec<Ticket> {
         self.levels.pass(now_ms);
         let mut granted = Vec::new();
@@ -193,7 +202,8 @@ impl Budget {
         ticket
     }
 
-    /// Lanes that wait for the action and are served at this level, in order.
+    /// Returns the lanes that have calls of this action waiting, and that are allowed at the
+    /// current level. The highest priority comes first.
     fn lanes(&self, action: Action) -> impl Iterator<Item = Lane> {
         let level = self.levels.now();
         let waits = move |lane: &Lane| self.queues.contains_key(&(action, *lane));
@@ -209,7 +219,8 @@ impl Budget {
         if turns.passed_over + 1 < TURN_OF_OTHERS {
             return first;
         }
-        // The one below the last that had a turn; after the lowest it begins again.
+        // It is a lower lane's turn. Choose the lane after the one that had the last such turn, and
+        // wrap around after the lowest.
         let lower = || self.lanes(action).skip(1);
         let next = lower().find(|lane| Some(*lane) > turns.last);
         next.or_else(|| lower().next()).or(first)
@@ -226,9 +237,10 @@ impl Budget {
         bucket.or_insert_with(|| Bucket::full(limit))
     }
 
-    /// How a granted call of this action ended. `spread` is any number: it spreads the end of a stop.
+    /// Records the outcome of a call, and adjusts the action's rate. `spread` is an arbitrary
+    /// number that adds jitter to the pause after throttling.
     ///
-    /// Says the level if it changed by this, and why.
+    /// If the [`Level`] changes as a result, returns the new level and the reason.
     pub fn heard(
         &mut self,
         action: Action,
@@ -244,7 +256,8 @@ impl Budget {
         self.levels.heard(action, heard, now_ms)
     }
 
-    /// When [`Self::grant`] may have something; monotonic. None = nothing waits that is served now.
+    /// Returns the monotonic time at which [`Self::grant`] may next return a ticket. Returns `None`
+    /// if no call that the current level allows is waiting.
     pub fn next_due_ms(&mut self, now_ms: u64) -> Option<u64> {
         let waiting: Vec<Action> = Action::ALL
             .into_iter()
@@ -261,7 +274,7 @@ impl Budget {
         Some(due_ms.max(probe_ms))
     }
 
-    /// What is done now.
+    /// Returns how far calls are currently restricted because the cloud API is failing.
     pub fn level(&self) -> Level {
         self.levels.now()
     }
@@ -274,7 +287,7 @@ impl Budget {
         waiting
     }
 
-    /// Calls a minute that the action has at the moment.
+    /// Returns the action's current rate, in calls per minute.
     pub fn per_minute(&mut self, action: Action) -> u32 {
         self.bucket(action).per_minute()
     }

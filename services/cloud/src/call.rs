@@ -1,222 +1,213 @@
-//! The ECS and VPC actions that Berth uses. Each call names its addresses, because only the ledger may choose one.
+//! The ECS and VPC API actions that Berth uses. Every call lists its addresses explicitly, because
+//! only the ledger may choose an address.
 
 use crate::eni::{EniKind, EniStatus, Tags};
 use crate::id::*;
 use crate::token::ClientToken;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// Addresses that one call may name: the cloud's limit for IPv6 and for an ENI that is not attached; ours for unassigning.
+/// The maximum number of addresses in one call. This is the cloud's limit for IPv6 and for a
+/// detached ENI, and Berth also applies it to unassigning.
 pub const ADDRESSES_PER_CALL: usize = 10;
-/// IPv4 addresses that one assign may name. On an attached ENI the cloud's only limit is the instance type's (ECS API, `PrivateIpAddress.N`).
+/// The maximum number of IPv4 addresses that Berth assigns in one call. On an attached ENI, the
+/// cloud's only limit is that of the instance type (ECS API, `PrivateIpAddress.N`).
 pub const IPV4_PER_ASSIGN: usize = 50;
-/// ENIs that a look by tags shows, all its pages together. Of more nothing says that they are missing (ECS API, `Tag.N.Value`).
+/// The maximum number of ENIs that a query by tags returns over all its pages. Further matches are
+/// omitted without any indication (ECS API, `Tag.N.Value`).
 pub const ENIS_BY_TAGS: usize = 1_000;
-/// ENIs that one describing call may name.
+/// The maximum number of ENI IDs in one DescribeNetworkInterfaces call.
 pub const ENIS_PER_CALL: usize = 100;
 
-/// One call. The region is the client's.
+/// One call to the cloud API. The client adds the region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
-    /// A new ENI, attached to nothing.
+    /// Creates an ENI, which is not attached at first.
     CreateNetworkInterface(CreateNetworkInterface),
-    /// An ENI goes onto an instance, or into a trunk of it. Asynchronous: it is `Attaching` first.
+    /// Attaches an ENI to an instance, or to the instance's trunk ENI. This is asynchronous, so the
+    /// ENI is `Attaching` at first.
     AttachNetworkInterface(Attachment),
-    /// An ENI leaves an instance. Asynchronous: it is `Detaching` first.
+    /// Detaches an ENI from an instance. This is asynchronous, so the ENI is `Detaching` at first.
     DetachNetworkInterface(Attachment),
-    /// An ENI that is attached to nothing ends. Asynchronous.
+    /// Deletes a detached ENI. This is asynchronous.
     DeleteNetworkInterface { eni: EniId },
-    /// Lists ENIs, one page.
+    /// Lists one page of ENIs.
     DescribeNetworkInterfaces(DescribeNetworkInterfaces),
-    /// One ENI's state: the cheap look while something is under way.
+    /// Describes a single ENI. This is a cheap way to poll an operation in progress.
     DescribeNetworkInterfaceAttribute { eni: EniId },
-    /// Secondary IPv4 addresses go onto an ENI.
+    /// Assigns secondary IPv4 addresses to an ENI.
     AssignPrivateIpAddresses {
-        /// Onto which.
+        /// The ENI that gets the addresses.
         eni: EniId,
-        /// At most [`IPV4_PER_ASSIGN`].
+        /// The addresses to assign, at most [`IPV4_PER_ASSIGN`].
         addresses: Vec<Ipv4Addr>,
-        /// The same call again is the same token.
+        /// The idempotency token. A retry of the same call must use the same token.
         token: ClientToken,
     },
-    /// Secondary IPv4 addresses leave an ENI.
+    /// Unassigns secondary IPv4 addresses from an ENI.
     UnassignPrivateIpAddresses {
         eni: EniId,
-        /// At most [`ADDRESSES_PER_CALL`].
+        /// The addresses to unassign, at most [`ADDRESSES_PER_CALL`].
         addresses: Vec<Ipv4Addr>,
     },
-    /// IPv6 addresses go onto an ENI.
+    /// Assigns IPv6 addresses to an ENI.
     AssignIpv6Addresses {
-        /// Onto which.
+        /// The ENI that gets the addresses.
         eni: EniId,
-        /// At most [`ADDRESSES_PER_CALL`].
+        /// The addresses to assign, at most [`ADDRESSES_PER_CALL`].
         addresses: Vec<Ipv6Addr>,
-        /// The same call again is the same token.
+        /// The idempotency token. A retry of the same call must use the same token.
         token: ClientToken,
     },
-    /// IPv6 addresses leave an ENI.
+    /// Unassigns IPv6 addresses from an ENI.
     UnassignIpv6Addresses {
         eni: EniId,
-        /// At most [`ADDRESSES_PER_CALL`].
+        /// The addresses to unassign, at most [`ADDRESSES_PER_CALL`].
         addresses: Vec<Ipv6Addr>,
     },
-    /// Changes an ENI's settings. At least one must be given.
+    /// Changes an ENI's settings. At least one setting must be given.
     ModifyNetworkInterfaceAttribute {
         eni: EniId,
-        /// Replaces its groups; empty = they stay.
+        /// The ENI's new security groups. An empty list leaves them unchanged.
         security_groups: Vec<SecurityGroupId>,
-        /// None = it stays.
+        /// Whether the ENI is deleted together with its instance. `None` leaves this unchanged.
         delete_on_release: Option<bool>,
     },
-    /// Adds tags to an ENI, or changes their values. Other tags stay.
+    /// Adds tags to an ENI, or changes their values. Its other tags are kept.
     TagResources { eni: EniId, tags: Tags },
-    /// Removes tags from an ENI. A key that it lacks is no error.
+    /// Removes tags from an ENI. It is not an error if the ENI lacks one of them.
     UntagResources { eni: EniId, keys: Vec<String> },
-    /// What instance types have room for, one page.
+    /// Lists one page of instance types, with their ENI and address limits.
     DescribeInstanceTypes {
-        /// At most 10; none = all.
+        /// The instance types to describe, at most 10. An empty list means all types.
         types: Vec<InstanceTypeName>,
-        /// As the page before said; none = the first.
+        /// The continuation token from the previous page, or `None` for the first page.
         page: Option<String>,
     },
-    /// Instances: their type, zone and state.
+    /// Describes instances, including their type, zone and status.
     DescribeInstances {
-        /// At most 100.
+        /// The instances to describe, at most 100.
         instances: Vec<InstanceId>,
     },
-    /// Security groups, one page: whether they are there, and of which VPC.
+    /// Lists one page of security groups, which shows whether they exist and which VPC they are in.
     DescribeSecurityGroups {
-        /// At most 100; none = all of the VPC.
+        /// The security groups to describe, at most 100. An empty list means all groups of the VPC.
         groups: Vec<SecurityGroupId>,
-        /// Of which VPC; none = any.
+        /// The VPC to list groups from, or `None` for any VPC.
         vpc: Option<VpcId>,
-        /// As the page before said; none = the first.
+        /// The continuation token from the previous page, or `None` for the first page.
         page: Option<String>,
     },
-    /// The account's quotas in the region.
+    /// Queries the account's ENI quota in the region.
     DescribeAccountAttributes,
-    /// vSwitches, one page: their CIDRs, zone, and how many addresses are left.
+    /// Lists one page of vSwitches, with their CIDRs, zones and numbers of free addresses.
     DescribeVSwitches(DescribeVSwitches),
-    /// The blocks that a vSwitch reserves for prefixes, one page of one family.
+    /// Lists one page of the CIDR blocks that a vSwitch reserves for prefixes, for one IP family.
     ListVSwitchCidrReservations {
         vswitch: CloudVSwitchId,
         is_ipv6: bool,
-        /// As the page before said; none = the first.
+        /// The continuation token from the previous page, or `None` for the first page.
         page: Option<String>,
     },
 }
 
-/// See [`Call::CreateNetworkInterface`].
+/// The parameters for creating an ENI.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateNetworkInterface {
     pub vswitch: CloudVSwitchId,
-    /// Secondary or trunk.
+    /// The kind of ENI to create, which must be `Secondary` or `Trunk`.
     pub kind: EniKind,
-    /// At least one, at most 10.
+    /// The ENI's security groups. There must be from 1 to 10.
     pub security_groups: Vec<SecurityGroupId>,
-    /// None = the client's, or else the account's default one.
+    /// The ENI's resource group. With `None`, the client's configured group is used, or else the
+    /// account's default.
     pub resource_group: Option<ResourceGroupId>,
-    /// Its primary address.
+    /// The ENI's primary IPv4 address.
     pub primary: Ipv4Addr,
-    /// Further IPv4 addresses, without the primary; at most nine.
+    /// The secondary IPv4 addresses, at most nine. They do not include the primary address.
     pub secondary: Vec<Ipv4Addr>,
-    /// At most [`ADDRESSES_PER_CALL`].
+    /// The IPv6 addresses, at most [`ADDRESSES_PER_CALL`].
     pub ipv6: Vec<Ipv6Addr>,
-    /// Whether it ends with the instance that it is attached to.
+    /// True if the ENI should be deleted together with the instance that it is attached to.
     pub delete_on_release: bool,
-    /// For people who look at it in the cloud's console.
+    /// A description that is shown in the cloud's console.
     pub description: String,
-    /// By which it is found again: cluster, creator, job.
+    /// The ENI's tags. They identify its cluster and the job that created it, so that Berth can
+    /// find it again.
     pub tags: Tags,
-    /// The same call again is the same token.
+    /// The idempotency token. A retry of the same call must use the same token.
     pub token: ClientToken,
 }
 
-/// See [`Call::AttachNetworkInterface`] and [`Call::DetachNetworkInterface`].
+/// The parameters for attaching an ENI to an instance, or detaching it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attachment {
     pub eni: EniId,
     pub instance: InstanceId,
-    /// The trunk that it is a member of; none = it is the instance's own.
+    /// The trunk ENI that this ENI is a member of, or `None` if it is attached directly to the
+    /// instance.
     pub trunk: Option<EniId>,
 }
 
-/// See [`Call::DescribeNetworkInterfaces`]. All that is said must be true of an ENI.
+/// The filters for listing ENIs. An ENI is listed only if it matches all filters that are set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DescribeNetworkInterfaces {
-    /// These; at most [`ENIS_PER_CALL`]; none = any.
+    /// The IDs of the ENIs to list, at most [`ENIS_PER_CALL`]. An empty list matches any ENI.
     pub enis: Vec<EniId>,
     pub vpc: Option<VpcId>,
     pub vswitch: Option<CloudVSwitchId>,
     pub instance: Option<InstanceId>,
     pub resource_group: Option<ResourceGroupId>,
-    /// With this primary address.
+    /// Lists only the ENI with this primary address.
     pub primary: Option<Ipv4Addr>,
     pub kind: Option<EniKind>,
-    /// In this state.
+    /// Lists only ENIs with this status.
     pub status: Option<EniStatus>,
-    /// With all of these tags.
+    /// Lists only ENIs that have all of these tags.
     pub tags: Tags,
-    /// As the page before said; none = the first.
+    /// The continuation token from the previous page, or `None` for the first page.
     pub page: Option<String>,
 }
 
-/// See [`Call::DescribeVSwitches`]. All that is said must be true of a vSwitch.
+/// The filters for listing vSwitches. A vSwitch is listed only if it matches all filters that are
+/// set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DescribeVSwitches {
     pub vswitch: Option<CloudVSwitchId>,
     pub vpc: Option<VpcId>,
     pub zone: Option<ZoneId>,
-    /// Counted from 1; 0 = the first.
+    /// The page number, starting at 1. The value 0 also means the first page.
     pub page: u32,
 }
 
-/// The name of a call, as budgets, metrics and the wire have it.
+/// The API action of a [`Call`], without its parameters. Its name is used in rate limits, metrics
+/// and requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Action {
-    /// See [`Call::CreateNetworkInterface`].
     CreateNetworkInterface,
-    /// See [`Call::AttachNetworkInterface`].
     AttachNetworkInterface,
-    /// See [`Call::DetachNetworkInterface`].
     DetachNetworkInterface,
-    /// See [`Call::DeleteNetworkInterface`].
     DeleteNetworkInterface,
-    /// See [`Call::DescribeNetworkInterfaces`].
     DescribeNetworkInterfaces,
-    /// See [`Call::DescribeNetworkInterfaceAttribute`].
     DescribeNetworkInterfaceAttribute,
-    /// See [`Call::AssignPrivateIpAddresses`].
     AssignPrivateIpAddresses,
-    /// See [`Call::UnassignPrivateIpAddresses`].
     UnassignPrivateIpAddresses,
-    /// See [`Call::AssignIpv6Addresses`].
     AssignIpv6Addresses,
-    /// See [`Call::UnassignIpv6Addresses`].
     UnassignIpv6Addresses,
-    /// See [`Call::ModifyNetworkInterfaceAttribute`].
     ModifyNetworkInterfaceAttribute,
-    /// See [`Call::TagResources`].
     TagResources,
-    /// See [`Call::UntagResources`].
     UntagResources,
-    /// See [`Call::DescribeInstanceTypes`].
     DescribeInstanceTypes,
-    /// See [`Call::DescribeInstances`].
     DescribeInstances,
-    /// See [`Call::DescribeSecurityGroups`].
     DescribeSecurityGroups,
-    /// See [`Call::DescribeAccountAttributes`].
     DescribeAccountAttributes,
-    /// See [`Call::DescribeVSwitches`].
     DescribeVSwitches,
-    /// See [`Call::ListVSwitchCidrReservations`].
     ListVSwitchCidrReservations,
 }
 
 // === impl Call ===
 
 impl Call {
-    /// Its name.
+    /// Returns the call's API action.
     pub fn action(&self) -> Action {
         match self {
             Self::CreateNetworkInterface(_) => Action::CreateNetworkInterface,
@@ -247,7 +238,7 @@ impl Call {
 // === impl Action ===
 
 impl Action {
-    /// Every one, as the calls stand.
+    /// All actions, in the order of the variants of [`Call`].
     pub const ALL: [Self; 19] = [
         Self::CreateNetworkInterface,
         Self::AttachNetworkInterface,
@@ -270,7 +261,7 @@ impl Action {
         Self::ListVSwitchCidrReservations,
     ];
 
-    /// As the wire has it.
+    /// Returns the action's name in the cloud API.
     pub fn name(self) -> &'static str {
         match self {
             Self::CreateNetworkInterface => "CreateNetworkInterface",
@@ -295,12 +286,12 @@ impl Action {
         }
     }
 
-    /// The action of that name.
+    /// Returns the action with this API name, if Berth uses it.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|action| action.name() == name)
     }
 
-    /// Whether it changes nothing.
+    /// Returns true if the action only reads, and changes nothing in the cloud.
     pub fn only_looks(self) -> bool {
         self.name().starts_with("Describe") || self == Self::ListVSwitchCidrReservations
     }

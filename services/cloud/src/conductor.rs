@@ -1,15 +1,22 @@
-//! The conductor of one job: which call or which look comes next, and what is said of it to the ledger.
+//! The state machine (conductor) that runs one cloud job. It decides which API call or query comes
+//! next, and what progress to report to the ledger.
 //!
-//! Pure: time, answers and the ledger's rows come in, [`Next`] goes out. It lives with the leader and is made anew from the job's
-//! row by the next one; nothing that it remembers is needed to be safe. The rules of what may be concluded from a report are the
-//! ledger's; here stands what may be reported:
+//! This code does no I/O. It takes the time, the cloud's answers and the ledger's rows as input,
+//! and returns a [`Next`] action. It runs on the leader, and a new leader rebuilds it from the
+//! job's row, so safety never depends on its memory.
 //!
-//! * A call is made without a look only if nobody can have made it before: at a step's first attempt, by the leader that
-//!   brought the job to that step. Everybody else says first that the end of an earlier call is not known, and looks.
-//! * What is there is reported at once. What is *not* there is believed only of a look that began [`SETTLE_MS`] after the step,
-//!   because the cloud shows a state of some moments ago. An address that a claim waits for is believed to have left at once, if the cloud's
-//!   own answer has said so: what an old state could show then is true as well.
-//! * A refusal after a call whose end is not known is reported only after a look.
+//! The ledger decides what follows from a report. This module decides what may be reported:
+//!
+//! * A call is made without a prior query only if it cannot have been made before. That is the case
+//!   on a step's first attempt, by the leader that advanced the job to that step. Any other leader
+//!   first reports that an earlier call's outcome is unknown, and queries the cloud.
+//! * If a query shows that something exists, that is reported at once. If it shows that something
+//!   is missing, that is trusted only if the query began [`SETTLE_MS`] after the step, because
+//!   query results lag. The exception is an address that a claim is waiting for. Once the cloud has
+//!   confirmed its unassignment, its absence is trusted at once, because even a stale result is
+//!   then correct.
+//! * If a call is rejected after an earlier call with an unknown outcome, the rejection is reported
+//!   only after a query.
 
 mod answer;
 mod detach;
@@ -33,115 +40,126 @@ use berth_domain::row::{self, Step};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What a look shows may be the state of some moments ago. The cloud names no bound; Terway waits for 5 s at most.
+/// The longest time by which the cloud's query results are assumed to lag behind reality. The cloud
+/// documents no bound, and Terway waits for at most 5 s.
 pub const SETTLE_MS: u64 = 10_000;
-/// An attach, or a detach, is not looked at before: it takes 2 to 5 s (Terway waits as long).
+/// The delay before an attach or detach is first checked. These take 2 to 5 s, and Terway waits
+/// equally long.
 const USUAL_MS: u64 = 3_000;
-/// Between two looks at something that takes its time. An attach takes 2 to 5 s.
+/// The interval at which an operation in progress is polled. For comparison, an attach takes 2 to 5
+/// s.
 pub const LOOK_EVERY_MS: u64 = 1_000;
-/// The first look at something that a pod with a static address waits for: it is without any address until then.
+/// The delay before the first check of an operation that a pod's static address depends on. It is
+/// short, because the pod has no address until the operation ends.
 const AWAITED_MS: u64 = 500;
-/// And so long between two of these at least. They grow rarer with the time waited.
+/// The shortest interval between two checks of an operation that a pod is waiting for. The interval
+/// grows with the time waited.
 pub const AWAITED_LOOK_EVERY_MS: u64 = 250;
-/// What has not come about after this long is begun anew.
+/// How long to wait for an asynchronous operation to finish before it is started again.
 pub const PATIENCE_MS: u64 = 120_000;
-/// After the first failure in a row; doubled with each.
+/// The pause after a job's first failure. It doubles with each consecutive failure.
 const REST_FIRST_MS: u64 = 500;
-/// At most between two tries.
+/// The longest pause between two attempts, before jitter is added.
 const REST_MAX_MS: u64 = 30_000;
 
+/// The state machine that runs one cloud job, such as creating an ENI or assigning addresses.
 #[derive(Debug)]
 pub struct Conductor {
     setting: Setting,
     job: Arc<row::Job>,
     eni: Arc<row::Eni>,
-    /// A call of this step and attempt may have been made.
+    /// True if the call for the current step and attempt may already have been made.
     may_have_been_made: bool,
     stage: Stage,
-    /// Some of the step's addresses have come, and the others not: under its token the cloud knows the call with all of them.
+    /// True if only some of the step's addresses were assigned. The call cannot be repeated for the
+    /// rest, because the cloud associates its idempotency token with the full list.
     is_short: bool,
-    /// In a row, at this step.
+    /// The number of consecutive failures in the current step.
     failures: u32,
-    /// Steps that were begun anew, and steps back, in the job's life with this leader.
+    /// How often this leader has had to retry a step of the job, or go back to an earlier one.
     setbacks: u32,
     step_since_ms: u64,
-    /// When it asked for its last call.
+    /// The time at which the conductor last requested a call.
     called_at_ms: u64,
-    /// What the ENI is on, as the last look showed; none = it was not looked at.
+    /// The instance that the ENI was attached to in the last query. `None` if it was detached, or
+    /// has not been queried.
     on: Option<InstanceId>,
-    /// The trunk that it is on, as the last look showed.
+    /// The trunk ENI that the ENI was a member of in the last query, if any.
     on_trunk: Option<EniId>,
-    /// Since when all looks have shown it as detaching.
+    /// The time since which every query has shown the ENI as detaching.
     detaching_since_ms: Option<u64>,
-    /// Of the step's addresses, those that the last look showed on the ENI; none = it was not looked at in this step.
+    /// The step's addresses that were on the ENI in the last query, or `None` if this step has not
+    /// queried the ENI yet.
     left: Option<Vec<IpAddr>>,
-    /// Where an ENI was that changes its node; none = it is not known.
+    /// For an ENI that is moving between nodes, the instance that it came from, if known.
     came_from: Option<InstanceId>,
-    /// What the cloud itself has said to have taken off.
+    /// The addresses whose unassignment the cloud has confirmed in its response to a call.
     taken_off: Vec<IpAddr>,
-    /// See [`Self::hasten`].
+    /// True if a pod's static address was reported to depend on this job. See [`Self::hasten`].
     is_hastened: bool,
     trouble: Option<Error>,
 }
 
-/// Time, twice.
+/// The current time, on both the monotonic clock and the ledger's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moment {
-    /// Monotonic, ms.
+    /// The monotonic time, in ms.
     pub now_ms: u64,
     pub ledger_ms: u64,
 }
 
-/// What comes next.
+/// The next action that a cloud job needs its caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Make this call; then [`Conductor::answered`].
+    /// Make this API call, and pass its result to [`Conductor::answered`].
     Call(Box<Call>),
-    /// Look at the cloud; then [`Conductor::seen`].
+    /// Run this query for ENIs, and pass its result to [`Conductor::seen`].
     Look(Look),
-    /// Give this to the ledger, for [`Conductor::job`]'s step and attempt; then [`Conductor::moved`] or [`Conductor::not_reported`].
+    /// Propose this report to the ledger, for the current step and attempt of [`Conductor::job`].
+    /// Then call [`Conductor::moved`] if it was applied, or else [`Conductor::not_reported`].
     Report(Report),
-    /// Ask again at that monotonic time.
+    /// Call [`Conductor::next`] again at this monotonic time.
     Wait(u64),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Nothing is under way.
+    /// Nothing is in progress, so the next action must be decided.
     Ready,
-    /// Nothing before that monotonic time.
+    /// The job is paused until this monotonic time.
     Resting(u64),
-    /// The call may be made: a look has shown that it is not done.
+    /// The step's call is due, because it was never made or a query has shown that it had no
+    /// effect.
     ToCall,
-    /// A call is out.
+    /// A call is in flight.
     Calling,
-    /// A look is due.
+    /// A query is due, for this reason.
     ToLook(Why),
-    /// A look is out that began then.
+    /// A query is in flight. It began at the given monotonic time.
     Looking(Why, u64),
-    /// A report is due.
+    /// A report to the ledger is due.
     ToReport(Report),
-    /// A report is out.
+    /// A report has been proposed to the ledger, and its result is pending.
     Reporting,
 }
 
-/// Why a look is taken.
+/// The reason for querying the cloud.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Why {
-    /// An earlier call may have done it.
+    /// An earlier call may already have completed the step.
     BeforeACall,
-    /// It was begun, and takes its time.
+    /// An asynchronous operation has started, and is being polled.
     Waiting,
-    /// The cloud refused.
+    /// The cloud rejected the call, but an earlier call may have completed the step.
     Refused(row::Cause),
-    /// The cloud says that an address is somebody else's.
+    /// The cloud reported an address as taken, so the query looks for the resource that has it.
     WhoHasThem,
 }
 
 // === impl Conductor ===
 
 impl Conductor {
-    /// Of a job that this leader has begun.
+    /// Creates the conductor for a job that this leader has started.
     pub fn begun(setting: Setting, job: Arc<row::Job>, eni: Arc<row::Eni>, moment: Moment) -> Self {
         Self {
             may_have_been_made: job.attempt > 0,
@@ -165,7 +183,8 @@ impl Conductor {
         }
     }
 
-    /// Of a job that was there when this leader began: an earlier one may have made the call.
+    /// Creates the conductor for a job that already existed when this leader's term began. An
+    /// earlier leader may have made the current step's call.
     pub fn resumed(
         setting: Setting,
         job: Arc<row::Job>,
@@ -183,22 +202,23 @@ impl Conductor {
         }
     }
 
-    /// Its job, as far as it knows.
+    /// Returns the latest version of the job's row that the conductor has been given.
     pub fn job(&self) -> &Arc<row::Job> {
         &self.job
     }
 
-    /// The instance on which the last look showed the ENI.
+    /// Returns the instance that the ENI was attached to in the last query, if any.
     pub fn seen_on(&self) -> Option<&InstanceId> {
         self.on.as_ref()
     }
 
-    /// Why it does not get on; none = it does.
+    /// Returns the error that is currently keeping the job from making progress, if any.
     pub fn trouble(&self) -> Option<&Error> {
         self.trouble.as_ref()
     }
 
-    /// A pod is without its static address until this is done, though the job knows of no claim: it is looked at sooner and more often from now on.
+    /// Makes the job poll the cloud sooner and more often. Use this if a pod's static address
+    /// depends on the job, although the job itself refers to no claim.
     pub fn hasten(&mut self) {
         let is_new = !std::mem::replace(&mut self.is_hastened, true);
         if is_new && self.job.step.only_looks() && matches!(self.stage, Stage::Resting(_)) {
@@ -206,7 +226,7 @@ impl Conductor {
         }
     }
 
-    /// What comes next; none = something is out, and is to come back first.
+    /// Returns the job's next action, or `None` while the result of an earlier action is pending.
     pub fn next(&mut self, moment: Moment) -> Option<Next> {
         match std::mem::replace(&mut self.stage, Stage::Ready) {
             Stage::Ready => {
@@ -238,7 +258,8 @@ impl Conductor {
         }
     }
 
-    /// The job's and ENI's rows are these now. A job that is gone has no conductor any more.
+    /// Updates the conductor with new ledger rows for the job and its ENI. If the job has ended,
+    /// the caller drops the conductor instead.
     pub fn moved(&mut self, job: Arc<row::Job>, eni: Arc<row::Eni>, moment: Moment) {
         let same_step = (job.step, job.attempt) == (self.job.step, self.job.attempt);
         let is_withdrawn = eni.state != self.eni.state;
@@ -255,7 +276,8 @@ impl Conductor {
         }
     }
 
-    /// The ledger did not take the report, or nobody knows whether it did: looked at anew.
+    /// Handles a report that the ledger rejected, or whose outcome is unknown. After a pause, the
+    /// conductor queries the cloud again.
     pub fn not_reported(&mut self, moment: Moment) {
         self.may_have_been_made = true;
         self.rest(moment);
@@ -270,7 +292,7 @@ impl Conductor {
         self.left = None;
         self.trouble = None;
         self.stage = match self.job.attempt {
-            // What was refused or did not come about is not tried again at once.
+            // The step is being retried after a rejection or a timeout, so pause first.
             1.. => {
                 self.setbacks = self.setbacks.saturating_add(1);
                 self.failures = self.setbacks;
@@ -280,7 +302,8 @@ impl Conductor {
         };
     }
 
-    /// A call or a look whose answer comes back to [`Self::answered`] or [`Self::seen`].
+    /// Returns true if a call or query is in flight, whose result will be passed to
+    /// [`Self::answered`] or [`Self::seen`].
     fn is_out(&self) -> bool {
         matches!(self.stage, Stage::Calling | Stage::Looking(..))
     }
@@ -288,8 +311,9 @@ impl Conductor {
     fn first(&self, moment: Moment) -> Stage {
         match self.job.step {
             step if step.only_looks() => {
-                // An unassign may not end before its doubt does, and what is shown until then changes nothing, unless a claim waits
-                // for its address.
+                // An unassign cannot finish until an earlier call with an unknown outcome can no
+                // longer take effect. Queries before then would change nothing, so skip them,
+                // unless a claim is waiting for the address.
                 let doubt = match step {
                     Step::AwaitUnassigned if !self.is_awaited() => self.doubt_ends_ms(moment),
                     _ => None,
@@ -307,7 +331,8 @@ impl Conductor {
                 Stage::ToLook(Why::BeforeACall)
             }
             Step::Detach if self.is_somewhere() => Stage::ToLook(Why::BeforeACall),
-            // It is not wanted any more, and nobody has asked for it yet.
+            // The ENI is no longer needed, and no create call has been made yet. Report a
+            // rejection, so that the job ends.
             Step::Create if self.is_leaving() => {
                 Stage::ToReport(refusal::report(row::Cause::Other, Vec::new()))
             }
@@ -315,16 +340,19 @@ impl Conductor {
         }
     }
 
-    /// A look that comes sooner shows nothing that could be believed, or nothing yet.
+    /// Returns the delay from the start of the step to its first query. An earlier query would
+    /// either show no change yet, or be too stale to trust.
     fn first_look_ms(&self) -> u64 {
         match self.job.step {
             Step::AwaitUnassigned if self.has_left() => 0,
             Step::AwaitDeleted | Step::AwaitUnassigned => SETTLE_MS,
-            // Whoever led before has waited.
+            // Query at once if the step was resumed, because the usual delay has already passed
+            // under the previous leader.
             _ if self.may_have_been_made => 0,
             Step::AwaitDetached if self.is_urgent() => AWAITED_MS,
             Step::AwaitAttached if self.is_urgent() && self.is_new_there() => AWAITED_MS,
-            // The attach began with its call, not with the answer.
+            // Measure the delay from when the attach call was made, because the attach started then
+            // and not when its response arrived.
             _ if self.awaits_new_eni() => (self.called_at_ms + USUAL_MS)
                 .saturating_sub(self.step_since_ms)
                 .max(USUAL_MS - LOOK_EVERY_MS),
@@ -336,31 +364,34 @@ impl Conductor {
         self.job.work == row::Work::CreateEni && self.job.step == Step::AwaitAttached
     }
 
-    /// Whether a state of some moments ago cannot show the ENI where it is to come: it was nowhere, or on another machine. On a trunk that would be
-    /// a VLAN id that is another's by now.
+    /// Returns true if a stale query result cannot wrongly show the ENI as attached to its target,
+    /// because the ENI is new or comes from another instance. A moved trunk member does not
+    /// qualify, because a stale result could show a VLAN ID that another ENI has by now.
     fn is_new_there(&self) -> bool {
         let was_elsewhere =
             { self.came_from.as_ref() }.is_some_and(|on| *on != self.setting.instance);
         self.job.work == row::Work::CreateEni || was_elsewhere && !self.is_member()
     }
 
-    /// Whether a pod may be without its static address until this is done.
+    /// Returns true if a pod may have to wait for its static address until this job is done.
     pub fn is_urgent(&self) -> bool {
         self.is_hastened || self.is_awaited()
     }
 
-    /// Whether a claim waits for what this brings or takes away.
+    /// Returns true if the job assigns or unassigns a claim's addresses.
     fn is_awaited(&self) -> bool {
         self.job.claim.is_some() && !self.job.addresses.is_empty()
     }
 
-    /// Whether a claim waits for addresses that the cloud has said to have taken off.
+    /// Returns true if the job is for a claim, and the cloud has confirmed the unassignment of all
+    /// its addresses.
     fn has_left(&self) -> bool {
         let mut addresses = self.job.addresses.iter();
         self.is_awaited() && addresses.all(|at| self.taken_off.contains(at))
     }
 
-    /// Only a look says what it is to be taken off.
+    /// Returns true if it is not known which instance or trunk the ENI must be detached from, so
+    /// that a query must find out first.
     fn is_somewhere(&self) -> bool {
         let moves = self.job.work == row::Work::MoveEni && self.origin().is_none();
         moves || self.is_member() && self.on.is_none()
@@ -374,7 +405,8 @@ impl Conductor {
         self.eni.state == row::EniState::Leaving
     }
 
-    /// Monotonic time of the end of the doubt; none = there is none.
+    /// Returns the monotonic time after which an earlier call with an unknown outcome can no longer
+    /// take effect. Returns `None` if there is no such call, or that time has passed.
     fn doubt_ends_ms(&self, moment: Moment) -> Option<u64> {
         let until_ms = self.job.doubt_until_ms?;
         let left_ms = until_ms.checked_sub(moment.ledger_ms)?;
@@ -386,7 +418,8 @@ impl Conductor {
         self.stage = Stage::Resting(moment.now_ms + self.pause_ms());
     }
 
-    /// Doubled with each failure, and spread by the job's number, so that many jobs do not come back at one moment.
+    /// Returns the pause before the next attempt. It doubles with each failure, and has jitter
+    /// derived from the job's ID, so that many jobs do not retry at the same moment.
     fn pause_ms(&self) -> u64 {
         let doublings = self.failures.saturating_sub(1).min(10);
         let pause_ms = (REST_FIRST_MS << doublings).min(REST_MAX_MS);

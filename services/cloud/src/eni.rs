@@ -1,92 +1,96 @@
-//! An elastic network interface as the cloud shows it.
+//! An elastic network interface (ENI), as the cloud API describes it.
 
 use crate::id::*;
 use ipnet::IpNet;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Tags by key.
+/// A resource's tags, as a map from key to value.
 pub type Tags = BTreeMap<String, String>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Eni {
     pub id: EniId,
-    /// Its hardware address, as the cloud writes it.
+    /// The ENI's MAC address, in the cloud's format.
     pub mac: String,
     pub kind: EniKind,
-    /// How far it is.
+    /// The ENI's current state, such as attaching or in use.
     pub status: EniStatus,
     pub vpc: Option<VpcId>,
     pub vswitch: CloudVSwitchId,
     pub zone: ZoneId,
-    /// What it is on, or was last.
+    /// The instance that the ENI is attached to, or was last attached to.
     pub attachment: Option<EniAttachment>,
-    /// Its primary address.
+    /// The ENI's primary IPv4 address.
     pub primary: Ipv4Addr,
-    /// The others, without the primary, as the cloud lists them.
+    /// The secondary IPv4 addresses, in the order in which the cloud lists them.
     pub secondary: Vec<Ipv4Addr>,
-    /// Its IPv6 addresses.
+    /// The ENI's IPv6 addresses.
     pub ipv6: Vec<Ipv6Addr>,
-    /// Whole blocks that it has besides. Berth assigns none.
+    /// The IP prefixes that are assigned to the ENI in addition to its addresses. Berth never
+    /// assigns any.
     pub prefixes: Vec<IpNet>,
-    /// The public addresses that are bound to it, by private address.
+    /// Maps each private address that has an elastic IP (EIP) to that public address.
     pub eips: BTreeMap<IpAddr, String>,
     pub security_groups: Vec<SecurityGroupId>,
     pub tags: Tags,
-    /// May be empty.
+    /// The ENI's description, which may be empty.
     pub description: String,
-    /// Whether it is deleted with its instance; none = the cloud did not say.
+    /// Whether the ENI is deleted together with its instance, or `None` if the cloud did not report
+    /// that.
     pub delete_on_release: Option<bool>,
-    /// When it was made, s since 1970; none = the cloud did not say.
+    /// The ENI's creation time in seconds since 1970, or `None` if the cloud did not report it.
     pub created_at_s: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EniAttachment {
     pub instance: InstanceId,
-    /// The trunk that it is a member of.
+    /// The trunk ENI that this ENI is a member of, if any.
     pub trunk: Option<EniId>,
-    /// Of a member, its VLAN id in the trunk.
+    /// The VLAN ID on the trunk, if the ENI is a trunk member.
     pub vlan: Option<u16>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EniKind {
-    /// The instance's own; never touched.
+    /// The instance's own ENI, which Berth never changes.
     Primary,
-    /// Attached to an instance.
+    /// An additional ENI that can be attached to an instance.
     Secondary,
-    /// Attached to an instance, and carries members.
+    /// An additional ENI that carries the traffic of member ENIs.
     Trunk,
-    /// Attached to a trunk.
+    /// An ENI that is attached to a trunk ENI.
     Member,
-    /// A kind that is not known here: its addresses count as taken, and it is never touched.
+    /// A kind that Berth does not recognize. Its addresses count as taken, and Berth never changes
+    /// it.
     Other,
 }
 
-/// How far an ENI is.
+/// The state of an ENI in its life cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EniStatus {
-    /// Being made.
+    /// The ENI is being created.
     Creating,
-    /// On nothing.
+    /// The ENI exists, and is not attached.
     Available,
-    /// On its way onto an instance.
+    /// The ENI is being attached to an instance.
     Attaching,
-    /// On an instance.
+    /// The ENI is attached to an instance.
     InUse,
-    /// On its way off an instance.
+    /// The ENI is being detached from an instance.
     Detaching,
-    /// On its way out.
+    /// The ENI is being deleted.
     Deleting,
-    /// A state that is not known here: its addresses count as taken, and it is never touched.
+    /// A state that Berth does not recognize. The ENI's addresses count as taken, and Berth never
+    /// changes it.
     Other,
 }
 
 // === impl Eni ===
 
 impl Eni {
-    /// All its addresses, the primary one first.
+    /// Returns all of the ENI's IPv4 and IPv6 addresses, starting with the primary one.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let ipv4 = std::iter::once(self.primary).chain(self.secondary.iter().copied());
         let ipv6 = self.ipv6.iter().copied();
@@ -97,7 +101,7 @@ impl Eni {
 // === impl EniKind ===
 
 impl EniKind {
-    /// As the wire has it.
+    /// Returns the kind's name in the cloud API.
     pub fn name(self) -> &'static str {
         match self {
             Self::Primary => "Primary",
@@ -108,7 +112,8 @@ impl EniKind {
         }
     }
 
-    /// The kind of that name; `Other` has none.
+    /// Parses a kind's name in the cloud API. Returns `None` for an unknown name, and never
+    /// `Other`.
     pub fn named(name: &str) -> Option<Self> {
         let all = [Self::Primary, Self::Secondary, Self::Trunk, Self::Member];
         all.into_iter().find(|kind| kind.name() == name)
@@ -118,7 +123,7 @@ impl EniKind {
 // === impl EniStatus ===
 
 impl EniStatus {
-    /// Every one that has a name on the wire.
+    /// All states that the cloud API has a name for, which excludes `Other`.
     pub const ALL: [Self; 6] = [
         Self::Creating,
         Self::Available,
@@ -128,7 +133,7 @@ impl EniStatus {
         Self::Deleting,
     ];
 
-    /// As the wire has it.
+    /// Returns the state's name in the cloud API.
     pub fn name(self) -> &'static str {
         match self {
             Self::Creating => "Creating",
@@ -141,7 +146,8 @@ impl EniStatus {
         }
     }
 
-    /// The state of that name; `Other` has none.
+    /// Parses a state's name in the cloud API. Returns `None` for an unknown name, and never
+    /// `Other`.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|status| status.name() == name)
     }

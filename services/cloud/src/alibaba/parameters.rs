@@ -1,17 +1,18 @@
-//! The flat parameters of an RPC-style call: lists are `Name.1`, `Name.2`, objects in them `Tag.1.Key`.
+//! The flat name-value parameters of an RPC-style API call. Lists are written as `Name.1`,
+//! `Name.2`, and objects in lists as `Tag.1.Key`.
 
 use crate::eni::Tags;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-/// Parameters by name, in the order of the names' bytes: that in which they are signed.
+/// A call's parameters, sorted by the bytes of their names. The signature requires that order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parameters(BTreeMap<String, String>);
 
 // === impl Parameters ===
 
 impl Parameters {
-    /// One value; said twice, the later one counts.
+    /// Sets a parameter, replacing any earlier value.
     pub fn set(&mut self, name: &str, value: impl Display) {
         self.0.insert(name.to_owned(), value.to_string());
     }
@@ -22,14 +23,14 @@ impl Parameters {
         }
     }
 
-    /// A list, counted from 1. An empty one is not there at all.
+    /// Adds a list as numbered parameters, starting at `name.1`. An empty list adds nothing.
     pub fn list(&mut self, name: &str, values: impl IntoIterator<Item = impl Display>) {
         for (at, value) in values.into_iter().enumerate() {
             self.set(&format!("{name}.{}", at + 1), value);
         }
     }
 
-    /// A list that the API takes as the text of a JSON array. An empty one is not there at all.
+    /// Adds a list as one parameter whose value is a JSON array. An empty list adds nothing.
     pub fn json_list(&mut self, name: &str, values: impl IntoIterator<Item = impl Display>) {
         let values: Vec<serde_json::Value> = values
             .into_iter()
@@ -40,7 +41,7 @@ impl Parameters {
         }
     }
 
-    /// Tags, in the order of their keys.
+    /// Adds tags as `Tag.N.Key` and `Tag.N.Value`, sorted by key.
     pub fn tags(&mut self, tags: &Tags) {
         for (at, (key, value)) in tags.iter().enumerate() {
             self.set(&format!("Tag.{}.Key", at + 1), key);
@@ -48,13 +49,14 @@ impl Parameters {
         }
     }
 
-    /// By name, in order.
+    /// Returns all parameters as name-value pairs, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let pairs = self.0.iter();
         pairs.map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// As the URL's query, and what is signed of it ("canonicalized query string"). No parameters are the empty text.
+    /// Returns the URL's query string, which is also the "canonicalized query string" that is
+    /// signed. It is empty if there are no parameters.
     pub fn query(&self) -> String {
         let pairs: Vec<String> = self
             .iter()
@@ -64,7 +66,8 @@ impl Parameters {
     }
 }
 
-/// RFC 3986: letters, digits and `-_.~` stand for themselves, every other byte of the UTF-8 text as `%XX`.
+/// Percent-encodes text according to RFC 3986. Letters, digits and `-_.~` are kept, and every other
+/// UTF-8 byte is written as `%XX`.
 fn percent_encoded(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {

@@ -1,18 +1,19 @@
-//! Which API an action is of.
+//! Maps each API action to the Alibaba Cloud product that provides it.
 
 use crate::call::Action;
 
-/// The attribute of an account that says how many ENIs it may have (ECS `DescribeAccountAttributes`).
+/// The name of the account attribute that has the ENI quota, for the ECS action
+/// `DescribeAccountAttributes`.
 pub const ENI_QUOTA: &str = "max-elastic-network-interfaces";
 
-/// An API with its version.
+/// An Alibaba Cloud product, whose API has its own endpoint and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Product {
-    /// Elastic Compute Service: ENIs, instances, security groups.
+    /// Elastic Compute Service, which manages ENIs, instances and security groups.
     Ecs,
-    /// Virtual Private Cloud: vSwitches.
+    /// Virtual Private Cloud, which manages vSwitches.
     Vpc,
-    /// Security Token Service: credentials for a while.
+    /// Security Token Service, which issues temporary credentials.
     Sts,
 }
 
@@ -42,7 +43,7 @@ impl Product {
         }
     }
 
-    /// As hosts' names have it.
+    /// Returns the product's name as it appears in the host names of its endpoints.
     pub fn name(self) -> &'static str {
         match self {
             Self::Ecs => "ecs",
@@ -51,7 +52,7 @@ impl Product {
         }
     }
 
-    /// The version that is spoken here, as the header `x-acs-version` has it.
+    /// Returns the API version that Berth uses, which is sent in the header `x-acs-version`.
     pub fn version(self) -> &'static str {
         match self {
             Self::Ecs => "2014-05-26",

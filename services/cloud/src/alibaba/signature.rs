@@ -1,44 +1,49 @@
-//! The signature ACS3-HMAC-SHA256 (Alibaba Cloud SDK, "V3 request body and signature mechanism").
+//! Signs requests with ACS3-HMAC-SHA256, as described in Alibaba Cloud's "V3 request body and
+//! signature mechanism".
 //!
-//! The parameters are in the URL's query and the body is empty. All headers `x-acs-*` and `host` are signed.
+//! The parameters are in the URL's query string, and the body is empty. The signature covers the
+//! `host` header and all `x-acs-*` headers.
 
 use crate::alibaba::product::Product;
 use ring::{digest, hmac};
 use std::collections::BTreeMap;
 
-/// The HTTP method of every call (the official SDK's, for all actions here).
+/// The HTTP method of every call. The official SDK uses POST for all actions that Berth needs.
 pub const METHOD: &str = "POST";
-/// The path of every call.
+/// The URL path of every call.
 pub const PATH: &str = "/";
 const ALGORITHM: &str = "ACS3-HMAC-SHA256";
 
 #[derive(Clone, Copy, Debug)]
 pub struct Unsigned<'a> {
-    /// As the header `host` has it: with the port, if that is not the scheme's own.
+    /// The value of the `Host` header. It includes the port unless that is the scheme's default.
     pub host: &'a str,
-    /// To which API.
+    /// The API that the request is sent to.
     pub product: Product,
     pub action: &'a str,
-    /// The query, encoded and in order ([`crate::alibaba::parameters::Parameters::query`]).
+    /// The encoded and sorted query string, from [`crate::alibaba::parameters::Parameters::query`].
     pub query: &'a str,
-    /// UTC, `2023-10-26T10:22:32Z`; at most 15 minutes from the cloud's own.
+    /// The current time in UTC, such as `2023-10-26T10:22:32Z`. It must be within 15 minutes of the
+    /// cloud's clock.
     pub date: &'a str,
-    /// Never used before by this access key.
+    /// A unique value that this access key has never used before.
     pub nonce: &'a str,
 }
 
-/// Whose signature it is. No `Debug`: it holds the secret.
+/// The credentials that sign a request. This type does not implement `Debug`, because it contains
+/// the secret.
 #[derive(Clone, Copy)]
 pub struct Signer<'a> {
-    /// The public part.
+    /// The access key ID, which is not secret.
     pub access_key: &'a str,
-    /// The secret part.
+    /// The access key secret.
     pub secret: &'a str,
-    /// With credentials for a while only.
+    /// The security token, which only temporary credentials have.
     pub security_token: Option<&'a str>,
 }
 
-/// The headers to send, by lower-case name: what was signed, and `authorization`.
+/// Signs a request, and returns the headers to send, with lower-case names. These are the signed
+/// headers plus `authorization`.
 pub fn sign(unsigned: &Unsigned<'_>, signer: &Signer<'_>) -> BTreeMap<&'static str, String> {
     let payload = hex(digest::digest(&digest::SHA256, b"").as_ref());
     let mut headers = BTreeMap::from([

@@ -1,21 +1,24 @@
-//! One action's tokens.
+//! The token bucket that limits the rate of one API action.
 
-/// Of a minute's calls this part may go out at once; the rest comes evenly. Both together are the limit.
+/// One sixth of an action's limit per minute may be sent as a burst. The rest is refilled evenly
+/// over the minute, so that the total never exceeds the limit.
 const BURST_PART: u32 = 6;
-/// In these units one call a minute refills one a ms.
+/// The number of token units that one call costs. With this unit, a rate of one call per minute
+/// refills one unit per millisecond.
 const CALL: u64 = 60_000;
-/// The first stop after a throttling answer is at most this long, ms; doubled with each in a row.
+/// The upper bound of the pause after the first throttling response. It doubles with each
+/// consecutive one.
 const STOP_FIRST_MS: u64 = 1_000;
-/// At most.
+/// The longest pause after repeated throttling responses.
 const STOP_MAX_MS: u64 = 60_000;
-/// From nothing back to the whole rate.
+/// The time that the rate takes to recover from zero to its full value.
 const RECOVERY_MS: u64 = 120_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct Bucket {
-    /// Calls a minute, without the burst.
+    /// The full refill rate in calls per minute, which excludes the burst.
     whole: u64,
-    /// The rate now, in thousandths of a call a minute.
+    /// The current refill rate, in thousandths of a call per minute.
     rate: u64,
     burst: u64,
     tokens: u64,
@@ -41,7 +44,7 @@ impl Bucket {
         }
     }
 
-    /// Takes one call's token; false = there is none now.
+    /// Takes the token for one call. Returns false if none is available, or the action is paused.
     pub fn take(&mut self, now_ms: u64) -> bool {
         self.fill(now_ms);
         let may = now_ms >= self.stopped_until_ms && self.tokens >= CALL;
@@ -63,7 +66,8 @@ impl Bucket {
 
     pub fn throttled(&mut self, now_ms: u64, spread: u64) {
         self.fill(now_ms);
-        // Several answers of one storm halve once.
+        // Ignore throttling responses during a pause, so that one burst of them halves the rate
+        // only once.
         if now_ms < self.stopped_until_ms {
             return;
         }
@@ -71,7 +75,8 @@ impl Bucket {
         self.tokens = 0;
         let most_ms = (STOP_FIRST_MS << self.throttled_in_a_row.min(6)).min(STOP_MAX_MS);
         self.throttled_in_a_row = self.throttled_in_a_row.saturating_add(1);
-        // Never none: at once would be throttled again.
+        // Pause for a jittered time of at least a quarter of the maximum. An immediate retry would
+        // just be throttled again.
         self.stopped_until_ms = now_ms + most_ms / 4 + spread % (most_ms * 3 / 4);
     }
 
@@ -79,7 +84,7 @@ impl Bucket {
         self.throttled_in_a_row = 0;
     }
 
-    /// When the next token may be there.
+    /// Returns the earliest time at which the next call may be sent.
     pub fn due_ms(&mut self, now_ms: u64) -> u64 {
         self.fill(now_ms);
         let missing = CALL.saturating_sub(self.tokens);

@@ -1,31 +1,34 @@
-//! What is still done while the cloud fails. Entered and left by what is heard, never by hand.
+//! Restricts calls while the cloud API is failing. The level changes automatically with the
+//! outcomes of recent calls, and cannot be set manually.
 
 use super::{Heard, Lane};
 use crate::call::Action;
 use std::collections::VecDeque;
 
-/// What is heard counts for this long.
+/// The length of the sliding window over which the outcomes of calls are counted.
 const WINDOW_MS: u64 = 30_000;
-/// Fewer say nothing.
+/// The minimum number of calls in the window before their failure rate is used.
 const ENOUGH: usize = 10;
-/// In percent: from this share of failures on nothing is given back any more.
+/// The failure rate, in percent, from which no more addresses or ENIs are released.
 const CAREFUL_FROM: usize = 50;
-/// In percent: from this share on only probes go out.
+/// The failure rate, in percent, from which only occasional probe calls are sent.
 const CACHED_ONLY_FROM: usize = 90;
-/// In percent: below this share it is normal again.
+/// The failure rate, in percent, below which the level returns from `Careful` to `Normal`.
 const NORMAL_BELOW: usize = 20;
-/// Answers in a row that end the time of probes.
+/// The number of consecutive answers after which the level returns from `CachedOnly` to `Careful`.
 const ANSWERS_IN_A_ROW: u32 = 3;
 
-/// What is still done.
+/// How far Berth restricts its calls because the cloud API is failing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Level {
-    /// Everything.
+    /// All calls are sent.
     #[default]
     Normal,
-    /// Addresses are assigned, claims' addresses move, and nothing is given back: what is there is worth more than it costs.
+    /// Addresses are still assigned and moved, but none are released. While the cloud is
+    /// unreliable, spare addresses are worth more than they cost.
     Careful,
-    /// Only what is warm is given out; one call in a while shows whether the cloud is back.
+    /// Pods get only pre-allocated addresses. An occasional call probes whether the cloud has
+    /// recovered.
     CachedOnly,
 }
 
@@ -33,7 +36,7 @@ pub enum Level {
 pub(super) struct Levels {
     now: Level,
     since_ms: u64,
-    /// When, and whether it was a failure.
+    /// The recent calls in the window, each with its time and whether it failed.
     heard: VecDeque<(u64, bool)>,
     answers_in_a_row: u32,
 }
@@ -41,7 +44,7 @@ pub(super) struct Levels {
 // === impl Level ===
 
 impl Level {
-    /// For people: "cached only".
+    /// Returns the name that users see, such as "cached only".
     pub fn name(self) -> &'static str {
         match self {
             Self::Normal => "normal",
@@ -50,7 +53,7 @@ impl Level {
         }
     }
 
-    /// Whether calls of this lane go out.
+    /// Returns true if calls in this lane are sent at this level.
     pub fn serves(self, lane: Lane) -> bool {
         self == Self::Normal || lane != Lane::Reclaim
     }
@@ -66,7 +69,7 @@ impl Levels {
     pub fn pass(&mut self, now_ms: u64) {
         let since_ms = now_ms.saturating_sub(WINDOW_MS);
         self.heard.retain(|(at_ms, _)| *at_ms >= since_ms);
-        // Nothing failed for a whole window.
+        // Return to normal if no call has failed for a whole window.
         if self.now == Level::Careful && self.since_ms < since_ms && self.failures() == 0 {
             self.now = Level::Normal;
             self.since_ms = now_ms;
@@ -82,7 +85,8 @@ impl Levels {
         if next == self.now {
             return None;
         }
-        // Each level is left by what is heard at it.
+        // When the level improves, discard the old outcomes, so that the next change depends only
+        // on calls made at the new level.
         if next < self.now {
             self.heard.clear();
         }

@@ -1,13 +1,14 @@
-//! How many calls the cloud takes.
+//! The configured rate limits of the cloud's API actions.
 
 use crate::call::Action;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-/// Far above any quota. The buckets' arithmetic needs a bound.
+/// The highest rate that can be configured, in calls per minute. It is far above any real quota,
+/// and keeps the token buckets' arithmetic from overflowing.
 const RATE_MAX: u32 = 100_000;
 
-/// Calls a minute, by action.
+/// The maximum number of calls per minute for each API action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
     per_minute: BTreeMap<Action, u32>,
@@ -17,12 +18,13 @@ pub struct Limits {
 // === impl Limits ===
 
 impl Limits {
-    /// These, and so many of every other one. 0 counts as 1: a cloud that takes nothing is no cloud.
+    /// Creates limits from the rates in `per_minute`, with the rate `others` for all remaining
+    /// actions. A rate of 0 is treated as 1, so that no action is blocked forever.
     pub fn new(per_minute: BTreeMap<Action, u32>, others: u32) -> Self {
         Self { per_minute, others }
     }
 
-    /// Calls of this action a minute, at least 1.
+    /// Returns the limit for this action in calls per minute, which is at least 1.
     pub fn of(&self, action: Action) -> u32 {
         let named = self.per_minute.get(&action).copied();
         named.unwrap_or(self.others).max(1)
@@ -30,7 +32,8 @@ impl Limits {
 }
 
 impl Default for Limits {
-    /// Terway's (`ratelimit.go`): an account's defaults on Alibaba Cloud.
+    /// Returns the default limits of an Alibaba Cloud account, as Terway uses them
+    /// (`ratelimit.go`).
     fn default() -> Self {
         let named = [
             (Action::DescribeNetworkInterfaces, 800),
@@ -47,7 +50,8 @@ impl Default for Limits {
     }
 }
 
-/// "percent=50,AssignIpv6Addresses=800": calls a minute of some actions, and a share of the defaults for all others.
+/// Parses limits such as "percent=50,AssignIpv6Addresses=800". A named action gets the given calls
+/// per minute, and all others get `percent` of their defaults.
 impl FromStr for Limits {
     type Err = String;
 

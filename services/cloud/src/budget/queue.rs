@@ -1,4 +1,5 @@
-//! Those who wait in one lane for one action: in order for each owner, one owner after the other.
+//! The queue of calls for one action in one priority lane. Each node's calls stay in order, and the
+//! nodes take turns.
 
 use super::Ticket;
 use std::collections::{BTreeMap, VecDeque};
@@ -6,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queue {
     waiting: BTreeMap<u64, VecDeque<Ticket>>,
-    /// Whose turn is over.
+    /// The owner whose call was granted last. The next turn goes to the following owner.
     last: Option<u64>,
 }
 
@@ -32,7 +33,7 @@ impl Queue {
         ticket
     }
 
-    /// Whose it was; none = it did not wait here.
+    /// Removes a ticket, and returns its owner. Returns `None` if the ticket is not in this queue.
     pub fn remove(&mut self, ticket: Ticket) -> Option<u64> {
         let mut waiting = self.waiting.iter();
         let (owner, _) = waiting.find(|(_, tickets)| tickets.contains(&ticket))?;

@@ -1,4 +1,4 @@
-//! A call came back.
+//! Handles the result of a cloud job's API call.
 
 use super::refusal::{self, Meaning};
 use super::{Conductor, Moment, Stage, Why};
@@ -11,7 +11,7 @@ use std::net::IpAddr;
 // === impl Conductor ===
 
 impl Conductor {
-    /// What came of a [`super::Next::Call`].
+    /// Handles the result of the call that [`super::Next::Call`] requested.
     pub fn answered(&mut self, answer: Result<Reply, Error>, moment: Moment) {
         if self.stage != Stage::Calling {
             return;
@@ -32,13 +32,15 @@ impl Conductor {
         }
     }
 
-    /// What the cloud's own answer says; none if a look has to say it.
+    /// Builds the progress report from the call's response. Returns `None` if the response is
+    /// inconclusive, so that the cloud must be queried.
     fn heard(&self, body: &Body) -> Option<Report> {
         let (step, asked) = (self.job.step, self.of_step());
         let ours = |there: Vec<IpAddr>| there.into_iter().filter(|at| asked.contains(at)).collect();
         match (step, body) {
             (Step::Create, Body::Created(eni)) => {
-                // Short of some the answer may be from before the cloud had listed them.
+                // If some requested addresses are missing, the cloud may not have listed them yet.
+                // Return `None` so that we query the ENI.
                 self.created(eni).filter(|_| self.is_whole(eni))
             }
             (Step::AssignIpv4, Body::Assigned4(there)) => Some(Report::Assigned {
@@ -55,7 +57,9 @@ impl Conductor {
     fn failed(&mut self, error: Error, moment: Moment) {
         let creates_own_class = self.setting.has_own_class && self.job.step == Step::Create;
         let meaning = match error.cause {
-            // The key may lack the right to this class alone. Waiting would keep a slot from the node's other pods.
+            // Treat this as a final rejection, because the credentials may lack permission for just
+            // this vSwitch or these security groups. Retrying would keep an ENI slot from the
+            // node's other pods.
             CloudCause::Forbidden if creates_own_class => Meaning::Refused(Cause::Other),
             cause => refusal::meaning(cause),
         };
@@ -67,7 +71,9 @@ impl Conductor {
                 self.stage = Stage::ToReport(Report::Unknown);
             }
             Meaning::Refused(cause) => {
-                // A look needs nothing of the cloud but a list; without one an earlier call's effect would be given up.
+                // Query the cloud before reporting the rejection if an earlier call may have
+                // succeeded, because its effect would otherwise be lost. A query needs no more than
+                // a list call.
                 self.stage = match cause {
                     Cause::AddressTaken => Stage::ToLook(Why::WhoHasThem),
                     Cause::WrongState => Stage::ToLook(Why::Refused(cause)),

@@ -1,10 +1,12 @@
-//! A detach that does not end. The API reference says to repeat the call, and then to restart the instance.
+//! Detects a detach that never finishes. For that case, the API reference advises repeating the
+//! call, and then restarting the instance.
 
 use super::{Conductor, PATIENCE_MS};
 use crate::id::InstanceId;
 use berth_domain::row::Step;
 
-/// By then a step has been repeated, and has had time to work.
+/// The time after which a job's step is reported as stuck. By then the step has been retried once,
+/// and the retry has had 30 s to work.
 pub const STUCK_MS: u64 = PATIENCE_MS + 30_000;
 
 impl Conductor {
@@ -12,7 +14,8 @@ impl Conductor {
         self.job.step == Step::Detach && self.job.attempt > 0
     }
 
-    /// The instance that does not let the ENI go, and the remedy.
+    /// If the ENI has been detaching for too long, returns its instance and a message with the
+    /// remedy.
     pub fn stuck_detach(&self, now_ms: u64) -> Option<(&InstanceId, String)> {
         self.detaching_since_ms
             .filter(|since_ms| now_ms >= since_ms + STUCK_MS)?;

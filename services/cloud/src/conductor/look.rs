@@ -1,4 +1,4 @@
-//! What to look at, and what a look shows of a step.
+//! Chooses the query that checks a cloud job's progress, and interprets its result.
 
 use super::{Conductor, Why};
 use crate::call::DescribeNetworkInterfaces;
@@ -9,37 +9,39 @@ use berth_domain::id::{EniId as LedgerEniId, MacAddress};
 use berth_domain::row::Step;
 use std::net::IpAddr;
 
-/// Which ENIs to list, all pages. Whoever carries it out may look at many in one call.
+/// A query for ENIs, whose result must include all pages. The caller may combine several queries
+/// into one API call.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Look {
     Eni(EniId),
-    /// Those that a job has made.
+    /// Lists the ENIs with these tags, to find the one that a job has created.
     Tagged(Tags),
-    /// All of a vSwitch: who has its addresses.
+    /// Lists all ENIs in a vSwitch, to find out which of them has an address.
     VSwitch(CloudVSwitchId),
 }
 
-/// What a look shows.
+/// What a query shows about the progress of a job's current step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Shown {
-    /// The step is done.
+    /// The step is complete.
     Done(Report),
-    /// It is done, as far as is shown: not all addresses are there.
+    /// The ENI exists, but the query does not show all of its addresses.
     Part(Report),
-    /// None of the addresses is on the ENI.
+    /// None of the addresses to unassign is on the ENI any more.
     Gone,
-    /// It was begun.
+    /// The step's operation has started, but is not finished.
     UnderWay,
-    /// Nothing of it.
+    /// The query shows no effect of the step.
     Not,
-    /// The ENI is not there.
+    /// The ENI does not exist.
     Absent,
 }
 
 // === impl Look ===
 
 impl Look {
-    /// The call for it; a vSwitch may have more pages than one.
+    /// Returns the filter for this query's list call. The result for a vSwitch may have several
+    /// pages.
     pub fn filter(&self) -> DescribeNetworkInterfaces {
         match self {
             Self::Eni(eni) => DescribeNetworkInterfaces {
@@ -64,14 +66,15 @@ impl Conductor {
     pub(super) fn look(&self, why: Why) -> Look {
         match (why, self.job.step) {
             (Why::WhoHasThem, _) => Look::VSwitch(self.setting.vswitch.clone()),
-            // The other tags may have changed since an earlier leader's call.
+            // Search only by the tags that identify the job. The other tags may have been changed
+            // since an earlier leader created the ENI.
             (_, Step::Create) if self.job.nonce > 0 => Look::Tagged(self.tags_of_job()),
             (_, Step::Create) => Look::Tagged(self.tags()),
             _ => Look::Eni(self.cloud_eni()),
         }
     }
 
-    /// The job's ENI among those listed.
+    /// Returns the job's own ENI from a query's result, if it is listed.
     pub(super) fn own<'a>(&self, enis: &'a [Eni]) -> Option<&'a Eni> {
         match self.job.step {
             Step::Create => enis.iter().find(|eni| self.has_made(eni)),
@@ -115,7 +118,8 @@ impl Conductor {
         }
     }
 
-    /// None while the cloud does not say everything of it.
+    /// Builds the report that the job's ENI was created. Returns `None` if the cloud does not show
+    /// a valid ID and MAC address for it yet.
     pub(super) fn created(&self, eni: &Eni) -> Option<Report> {
         let there = self.job.addresses.iter().copied();
         Some(Report::Created {
@@ -125,12 +129,13 @@ impl Conductor {
         })
     }
 
-    /// Whether all of the job's addresses are on it.
+    /// Returns true if all of the job's addresses are on the ENI.
     pub(super) fn is_whole(&self, eni: &Eni) -> bool {
         self.job.addresses.iter().all(|at| has(eni, *at))
     }
 
-    /// A member is there when its VLAN id is said.
+    /// Returns the progress of an attach. A trunk member counts as attached only once the cloud
+    /// shows its VLAN ID.
     fn attached(&self, eni: &Eni) -> Shown {
         let trunk = eni.attachment.as_ref().and_then(|on| on.trunk.as_ref());
         let is_here = on(eni) == Some(&self.setting.instance)
@@ -150,20 +155,21 @@ impl Conductor {
         let any = |addresses: &[IpAddr]| addresses.iter().any(|at| has(eni, *at));
         match (any(&self.job.addresses), any(&self.of_step())) {
             (false, _) => Shown::Gone,
-            // This family is gone, by an earlier call; the other one is not. A look at the end will show both.
+            // An earlier call has unassigned this IP family's addresses, but the other family's
+            // remain. Report this step as done. The job's final query checks both families.
             (true, false) => Shown::Done(Report::Accepted),
             (true, true) => Shown::Not,
         }
     }
 
-    /// Of the step's addresses, those that are on the ENI.
+    /// Returns those of the current step's addresses that are on the ENI.
     pub(super) fn on_it(&self, eni: &Eni) -> Vec<IpAddr> {
         let asked = self.of_step().into_iter();
         asked.filter(|at| has(eni, *at)).collect()
     }
 }
 
-/// Whether the ENI has the address.
+/// Returns true if the address is assigned to the ENI.
 pub(super) fn has(eni: &Eni, address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => eni.primary == address || eni.secondary.contains(&address),
@@ -171,7 +177,7 @@ pub(super) fn has(eni: &Eni, address: IpAddr) -> bool {
     }
 }
 
-/// Whether the ENI keeps others from the address, also by a prefix.
+/// Returns true if the ENI has the address, either directly or as part of a prefix.
 pub(super) fn occupies(eni: &Eni, address: IpAddr) -> bool {
     has(eni, address) || eni.prefixes.iter().any(|prefix| prefix.contains(&address))
 }

@@ -1,20 +1,23 @@
-//! By what a job's ENI is found again: tags, and the token of each call.
+//! Builds the identifiers that tie cloud resources to a job: the tags by which its ENI can be
+//! found, and the idempotency token of each call.
 
 use super::Conductor;
 use crate::eni::{Eni, Tags};
 use crate::token::ClientToken;
 use berth_domain::row::Step;
 
-/// Of which Berth cluster an ENI is. What does not have it is never changed.
+/// The tag that identifies the Berth cluster which owns an ENI. Berth never changes an ENI that
+/// lacks it.
 pub const TAG_CLUSTER: &str = "berth-cluster";
-/// Its number in the ledger.
+/// The tag with the ENI's number in the ledger.
 pub const TAG_ENI: &str = "berth-eni";
-/// The job that made it.
+/// The tag with the ID of the cloud job that created the ENI.
 pub const TAG_JOB: &str = "berth-job";
-/// Tells that job from one with its number in a cluster of the same name that was there before.
+/// The tag with the job's nonce. It distinguishes the job from one with the same ID in an earlier
+/// cluster of the same name.
 const TAG_NONCE: &str = "berth-nonce";
 
-/// What every ENI of a Berth cluster has.
+/// Returns the tags that every ENI of this Berth cluster has.
 pub fn tags_of_cluster(cluster: &str) -> Tags {
     Tags::from([(TAG_CLUSTER.to_owned(), cluster.to_owned())])
 }
@@ -38,13 +41,14 @@ impl Conductor {
         tags
     }
 
-    /// Whether this job has made it.
+    /// Returns true if the ENI's tags show that this job created it.
     pub fn has_made(&self, eni: &Eni) -> bool {
         let has = |(key, value): (&String, &String)| eni.tags.get(key) == Some(value);
         self.tags_of_job().iter().all(has)
     }
 
-    /// The same for whoever goes on with the job.
+    /// Returns the idempotency token for the current step and attempt. Any leader that continues
+    /// the job computes the same token.
     pub(super) fn token(&self) -> ClientToken {
         let place = Step::ALL.iter().position(|step| *step == self.job.step);
         let step = place.map_or(0, |place| place as u32 + 1); // twelve steps

@@ -1,4 +1,4 @@
-//! The call of a step.
+//! Builds the API call for a cloud job's current step.
 
 use super::Conductor;
 use crate::call::{Attachment, Call, CreateNetworkInterface};
@@ -10,7 +10,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 // === impl Conductor ===
 
 impl Conductor {
-    /// The call of this step. The same for the same step and attempt, whoever makes it.
+    /// Returns the API call for the current step. Any leader builds the same call for the same step
+    /// and attempt.
     pub(super) fn order(&self) -> Call {
         let eni = self.cloud_eni();
         match self.job.step {
@@ -29,7 +30,8 @@ impl Conductor {
                 addresses: self.ipv6(),
                 token: self.token(),
             },
-            // The cloud refuses the whole call for one that is not there any more.
+            // Unassign only the addresses that are still on the ENI, because the cloud rejects the
+            // whole call if one of them is not.
             Step::UnassignIpv4 => Call::UnassignPrivateIpAddresses {
                 eni,
                 addresses: self.still_there(self.ipv4()),
@@ -55,14 +57,16 @@ impl Conductor {
         let group = |group: &berth_domain::id::SecurityGroup| SecurityGroupId::new(group.as_str());
         let primary = match self.eni.primary {
             IpAddr::V4(primary) => primary,
-            // The ledger takes an IPv4 only.
+            // This cannot happen, because the ledger accepts only an IPv4 address as the primary
+            // address.
             IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
         };
         let secondary = self.ipv4().into_iter().filter(|at| *at != primary);
         Call::CreateNetworkInterface(CreateNetworkInterface {
             vswitch: self.setting.vswitch.clone(),
             kind: match self.eni.kind {
-                // A member is one by being attached to a trunk.
+                // A trunk member is created as a secondary ENI, and becomes a member when it is
+                // attached to the trunk.
                 row::EniKind::Secondary | row::EniKind::Member => EniKind::Secondary,
                 row::EniKind::Trunk => EniKind::Trunk,
             },
@@ -84,7 +88,9 @@ impl Conductor {
         })
     }
 
-    /// A member without its trunk would take a slot of the instance: then the cloud is to refuse it.
+    /// Returns the ID of the trunk ENI to attach a member to. If the node has no trunk, returns an
+    /// invalid ID so that the cloud rejects the call. Omitting the trunk would attach the member
+    /// directly, and use up one of the instance's slots.
     fn trunk(&self) -> EniId {
         let trunk = self.setting.trunk.clone();
         trunk.unwrap_or_else(|| EniId::new("eni-none").expect("a name")) // fixed text
@@ -98,13 +104,15 @@ impl Conductor {
         }
     }
 
-    /// What an ENI that changes its node is taken from; none = a look has to say it.
+    /// Returns the instance that a moving ENI must be detached from, or `None` if only a query can
+    /// show that.
     pub(super) fn origin(&self) -> Option<InstanceId> {
         let from = self.job.from.as_ref()?;
         InstanceId::new(from.instance.as_str())
     }
 
-    /// Every step but the first has one; the ledger keeps it with the ENI.
+    /// Returns the cloud's ID of the job's ENI. The ledger has that ID in every step except the
+    /// ENI's creation, where a dummy ID is returned.
     pub(super) fn cloud_eni(&self) -> EniId {
         let id = self.eni.id.as_ref().and_then(|id| EniId::new(id.as_str()));
         id.unwrap_or_else(|| EniId::new("eni-none").expect("a name")) // fixed text
@@ -135,7 +143,8 @@ impl Conductor {
         addresses
     }
 
-    /// Those that this step is about.
+    /// Returns the job's addresses that the current step applies to. Assign and unassign steps
+    /// handle one IP family at a time.
     pub(super) fn of_step(&self) -> Vec<IpAddr> {
         let addresses = self.job.addresses.iter().copied();
         match self.job.step {

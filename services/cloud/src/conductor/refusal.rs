@@ -1,24 +1,26 @@
-//! What an error of the cloud means for a job.
+//! Classifies the cloud's errors by how a job should react to them.
 
 use crate::error::Cause;
 use berth_domain::command::Report;
 use berth_domain::row;
 use std::net::IpAddr;
 
-/// What follows from an error.
+/// How a cloud job should treat an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
-    /// Nothing was done, and nothing is wrong with the call: it is made again later.
+    /// The call had no effect, and the error is not caused by the call itself. The call is retried
+    /// later.
     Passing,
-    /// Nobody knows.
+    /// It is unknown whether the call took effect.
     Unknown,
-    /// Nothing was done, and the same call would be refused again.
+    /// The call had no effect, and would be rejected again if it were repeated.
     Refused(row::Cause),
 }
 
 pub(super) fn meaning(cause: Cause) -> Meaning {
     match cause {
-        // Wrong credentials and clocks are an administrator's to mend; the job has nothing to give up for.
+        // Wrong credentials or a wrong clock are retried too. An administrator must fix them, and
+        // they are no reason to abandon the job.
         Cause::NotSent
         | Cause::Throttled
         | Cause::Conflict

@@ -1,4 +1,4 @@
-//! A look came back.
+//! Handles the result of a cloud job's query for ENIs.
 
 use super::look::{Shown, occupies, on};
 use super::naming::TAG_CLUSTER;
@@ -16,7 +16,8 @@ use std::net::IpAddr;
 // === impl Conductor ===
 
 impl Conductor {
-    /// What a [`super::Next::Look`] showed, all pages.
+    /// Handles the result of the query that [`super::Next::Look`] requested. `enis` must include
+    /// all pages.
     pub fn seen(&mut self, enis: Result<&[Eni], Error>, moment: Moment) {
         let Stage::Looking(why, began_ms) = self.stage else {
             return;
@@ -45,7 +46,8 @@ impl Conductor {
             Shown::Gone if settled || self.has_left() => Stage::ToReport(Report::Unassigned),
             Shown::Absent if settled => Stage::ToReport(Report::Deleted),
             Shown::Part(_) | Shown::Gone | Shown::Absent => self.once_settled(moment),
-            // The cloud's remedy for a detach that does not end is the same call again.
+            // Repeat the detach call even though the ENI is already detaching. That is the cloud's
+            // documented remedy for a detach that does not finish.
             Shown::UnderWay if self.repeats_detach() && why == Why::BeforeACall => Stage::ToCall,
             Shown::UnderWay => match accepts(self.job.step) && why != Why::Waiting {
                 true => Stage::ToReport(Report::Accepted),
@@ -58,11 +60,13 @@ impl Conductor {
     fn not_shown(&mut self, enis: &[Eni], own: Option<&Eni>, why: Why, moment: Moment) -> Stage {
         match why {
             Why::Waiting => self.waiting(why, moment),
-            // Not wanted any more: it is only waited for whether an earlier call has made it.
+            // The ENI is no longer needed, so do not create it. The query only checked whether an
+            // earlier call had already done so.
             Why::BeforeACall if self.job.step == Step::Create && self.is_leaving() => {
                 Stage::ToReport(refusal::report(Cause::Other, Vec::new()))
             }
-            // Nothing but time tells what becomes of the others.
+            // Only some addresses were assigned. Wait until the earlier call can no longer take
+            // effect, because only then is it known whether the rest will follow.
             Why::BeforeACall if self.is_short && self.doubt_ends_ms(moment).is_some() => {
                 Stage::Resting(moment.now_ms + REST_MAX_MS)
             }
@@ -82,7 +86,8 @@ impl Conductor {
         }
     }
 
-    /// What an earlier call brought is said, though this one was refused.
+    /// Returns the report for a rejected call. If an earlier call did assign some of the addresses,
+    /// it reports those instead of the rejection.
     fn refused(&self, own: Option<&Eni>, cause: Cause, foreign: Vec<IpAddr>) -> Stage {
         let assigns = matches!(self.job.step, Step::AssignIpv4 | Step::AssignIpv6);
         let there = own.filter(|_| assigns).map(|eni| self.on_it(eni));
@@ -92,7 +97,7 @@ impl Conductor {
         })
     }
 
-    /// Those of the step's addresses that are on others' ENIs.
+    /// Returns those of the step's addresses that other ENIs have.
     fn others(&self, enis: &[Eni]) -> Vec<IpAddr> {
         let own = self.own(enis).map(|own| &own.id);
         let others = || enis.iter().filter(|eni| Some(&eni.id) != own);
@@ -101,7 +106,8 @@ impl Conductor {
         taken.collect()
     }
 
-    /// Who has an address of the job's claim. An ENI of ours that still has it is no stranger's.
+    /// Describes the resource that has taken the address of the job's claim. Returns `None` if the
+    /// job has no claim, or if one of this cluster's own ENIs still has the address.
     fn owner(&self, enis: &[Eni]) -> Option<Owner> {
         self.job.claim?;
         let (own, asked) = (self.own(enis).map(|own| &own.id), self.of_step());
@@ -118,7 +124,8 @@ impl Conductor {
         Owner::new(&words).ok()
     }
 
-    /// What takes too long is begun anew.
+    /// Schedules the next poll of an operation in progress. If it has taken too long, this reports
+    /// a failure instead, so that the step is started again.
     fn waiting(&self, why: Why, moment: Moment) -> Stage {
         let waited_ms = moment.now_ms.saturating_sub(self.step_since_ms);
         if why == Why::Waiting && waited_ms >= PATIENCE_MS {
@@ -127,7 +134,8 @@ impl Conductor {
         let pause_ms = if self.is_urgent() {
             (waited_ms / 5).clamp(AWAITED_LOOK_EVERY_MS, LOOK_EVERY_MS)
         } else if self.awaits_new_eni() && waited_ms.abs_diff(USUAL_MS) < AWAITED_LOOK_EVERY_MS {
-            // The first look may have been a moment too early.
+            // Poll again soon, because the first query may have come just before the attach
+            // finished.
             AWAITED_LOOK_EVERY_MS
         } else {
             LOOK_EVERY_MS
@@ -141,7 +149,8 @@ impl Conductor {
     }
 }
 
-/// Whether the cloud begins it first and ends it later.
+/// Returns true if the step is asynchronous, so that the cloud accepts the call first and completes
+/// the operation later.
 fn accepts(step: Step) -> bool {
     matches!(step, Step::Attach | Step::Detach | Step::Delete)
 }

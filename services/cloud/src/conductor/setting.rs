@@ -1,28 +1,33 @@
-//! What a job's row does not say, because it is the node's and the vSwitch's.
+//! The inputs of a cloud job that are not in the job's row, because they belong to its node, pool
+//! or vSwitch.
 
 use crate::eni::Tags;
 use crate::id::{CloudVSwitchId, EniId, InstanceId};
 
-/// The machine of a node that is gone, if nobody remembers it: a call for it is refused by the cloud, and a look says where the ENI is.
+/// The instance ID that is used if a removed node's instance is no longer known. The cloud rejects
+/// calls with it, and a query then shows where the ENI is attached.
 pub const UNKNOWN_INSTANCE: &str = "i-unknown";
 
-/// Where a job's calls go to.
+/// The cloud resources and settings that a job's calls refer to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// The Berth cluster's id: part of tokens and tags.
+    /// The Berth cluster's ID, which is used in tags and idempotency tokens.
     pub cluster: String,
-    /// The node's instance.
+    /// The instance of the job's node.
     pub instance: InstanceId,
-    /// The vSwitch as the cloud names it.
+    /// The cloud's ID of the job's vSwitch.
     pub vswitch: CloudVSwitchId,
-    /// The ENI's vSwitch or security groups are a rule's or a claim's, not its pool's.
+    /// True if the ENI's vSwitch or security groups come from a PodNetworking rule or a claim,
+    /// instead of from the pool.
     pub has_own_class: bool,
-    /// New ENIs get these besides Berth's own. One may replace the cluster's tag.
+    /// Additional tags for new ENIs. They may override the value of the cluster tag.
     pub tags: Tags,
-    /// The node's trunk; none = it has none.
+    /// The node's trunk ENI, if the job needs one and the node has one.
     pub trunk: Option<EniId>,
-    /// New ENIs stay when their machine is released: each is one pod's, and may be a claim's.
+    /// True if a new ENI must not be deleted together with its instance, because it has or may get
+    /// a claim's address.
     pub outlives: bool,
-    /// The ENI's row is older than a recovery, so a look precedes each call that takes something away.
+    /// True if the ENI's row dates from before a recovery, and so may be out of date. The ENI is
+    /// then queried before every call that detaches, unassigns or deletes.
     pub is_inherited: bool,
 }

@@ -1,4 +1,4 @@
-//! The parameters of calls that only look.
+//! Encodes the parameters of the read-only API calls.
 
 use super::{Refusal, at_most, change, some};
 use crate::alibaba::parameters::Parameters;
@@ -7,19 +7,21 @@ use crate::call::{DescribeNetworkInterfaces, DescribeVSwitches, ENIS_PER_CALL};
 use crate::eni::{EniKind, EniStatus};
 use crate::id::{CloudVSwitchId, InstanceId, InstanceTypeName, SecurityGroupId, VpcId};
 
-/// ENIs on a page: the most that DescribeNetworkInterfaces gives.
+/// The page size for DescribeNetworkInterfaces, which is the maximum that the API allows.
 const ENIS_ON_PAGE: usize = 500;
-/// Instance types on a page: what every version of the API has given; the newest would give 1600.
+/// The page size for DescribeInstanceTypes. Every version of the API supports 100, although the
+/// newest allows 1600.
 const TYPES_ON_PAGE: usize = 100;
-/// Instance types that one call may name.
+/// The maximum number of instance types that one call may list.
 const TYPES_PER_CALL: usize = 10;
-/// Instances that one call may name, and the most on a page.
+/// The maximum number of instances that one call may list, which is also the maximum page size.
 const INSTANCES_PER_CALL: usize = 100;
-/// Security groups that one call may name, and the most on a page.
+/// The maximum number of security groups that one call may list, which is also the maximum page
+/// size.
 const GROUPS_PER_CALL: usize = 100;
-/// vSwitches on a page: the most that DescribeVSwitches gives.
+/// The page size for DescribeVSwitches, which is the maximum that the API allows.
 const VSWITCHES_ON_PAGE: u32 = 50;
-/// The most that ListVSwitchCidrReservations gives.
+/// The page size for ListVSwitchCidrReservations, which is the maximum that the API allows.
 const RESERVATIONS_ON_PAGE: usize = 100;
 
 pub(super) fn enis(describe: &DescribeNetworkInterfaces) -> Result<Parameters, Refusal> {
@@ -57,7 +59,8 @@ pub(super) fn instances(instances: &[InstanceId]) -> Result<Parameters, Refusal>
     some("instance", instances.len(), INSTANCES_PER_CALL)?;
     let mut parameters = Parameters::default();
     parameters.json_list("InstanceIds", instances);
-    // As many as can be named, so that one page is all.
+    // Set the page size to the maximum number of instances per call, so that the result always fits
+    // on one page.
     page(&mut parameters, INSTANCES_PER_CALL, None);
     Ok(parameters)
 }
@@ -80,7 +83,7 @@ pub(super) fn vswitches(describe: &DescribeVSwitches) -> Parameters {
     parameters.set_if_some("VSwitchId", describe.vswitch.as_ref());
     parameters.set_if_some("VpcId", describe.vpc.as_ref());
     parameters.set_if_some("ZoneId", describe.zone.as_ref());
-    // This API alone counts its pages.
+    // DescribeVSwitches is the only action that uses page numbers instead of a continuation token.
     parameters.set("PageNumber", describe.page.max(1));
     parameters.set("PageSize", VSWITCHES_ON_PAGE);
     parameters
@@ -103,7 +106,7 @@ fn page(parameters: &mut Parameters, most: usize, next: Option<&str>) {
     parameters.set_if_some("NextToken", next);
 }
 
-/// How many ENIs there may be, and nothing else that the call could tell.
+/// Returns the parameters that request only the account's ENI quota, and no other attribute.
 pub fn account_attributes() -> Parameters {
     let mut parameters = Parameters::default();
     parameters.list("AttributeName", [ENI_QUOTA]);
