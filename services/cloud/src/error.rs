@@ -1,87 +1,92 @@
-//! Why a call did not succeed: a closed set of causes, so that what happens next is decided by the cause and not by a text.
+//! The errors of cloud API calls. Each error has one of a fixed set of causes, so that callers
+//! decide what to do from the cause, and not from a message text.
 
 use crate::id::CallId;
 use std::fmt;
 
-/// A call that did not succeed.
+/// The error of a failed cloud API call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{action}: {cause}{}{}", said(code, message, call), cause.advice(code))]
 pub struct Error {
-    /// The name of the action.
+    /// The name of the API action that failed.
     pub action: &'static str,
-    /// What it means.
+    /// The classification of the error.
     pub cause: Cause,
-    /// The cloud's code; empty = the cloud said none.
+    /// The cloud's error code, or an empty string if it sent none.
     pub code: String,
-    /// The cloud's words, or ours where it never answered.
+    /// The cloud's error message, or Berth's own if the cloud did not answer.
     pub message: String,
-    /// The cloud's id of the call.
+    /// The request ID that the cloud gave the call, if any.
     pub call: Option<CallId>,
 }
 
-/// What an error means.
+/// The cause of a failed cloud API call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cause {
-    /// It was not sent: the term or the deadline was over, or nobody could be reached.
+    /// The call was not sent, because it was cancelled (the leader's term or its deadline ended) or
+    /// the cloud was unreachable.
     NotSent,
-    /// It may have been done: the answer was lost, came too late, or was not readable.
+    /// The call may have taken effect. Its response was lost, timed out, or could not be parsed.
     Unknown,
-    /// Too many calls; not done.
+    /// The cloud throttled the call, which had no effect.
     Throttled,
-    /// The cloud failed inside; it may have been done.
+    /// The cloud had an internal error. The call may have taken effect.
     Internal,
-    /// Something else is under way with the same thing; not done.
+    /// Another operation on the same resource is in progress. The call had no effect.
     Conflict,
-    /// The token was seen with other parameters, or with a call that failed: only another token helps.
+    /// The idempotency token was already used with other parameters, or for a call that failed. A
+    /// retry needs a new token.
     TokenReused,
-    /// The vSwitch has no address left.
+    /// The vSwitch has no free address left.
     VSwitchFull,
-    /// The vSwitch's, or the account's, quota of private addresses is used up.
+    /// The quota of private addresses of the vSwitch or the account is used up.
     AddressQuota,
-    /// The account's quota of ENIs is used up.
+    /// The account's ENI quota is used up.
     EniQuota,
-    /// The instance has as many ENIs as its type allows.
+    /// The instance already has as many ENIs as its type allows.
     InstanceEniLimit,
-    /// The ENI has as many addresses as it can.
+    /// The ENI already has as many addresses as it can have.
     EniAddressLimit,
-    /// The security group has as many addresses as it can.
+    /// The security group already contains as many addresses as it can.
     SecurityGroupLimit,
-    /// An ENI can be in no more security groups.
+    /// The call lists more security groups than one ENI can have.
     GroupsPerEniLimit,
-    /// An address named in the call is somebody else's.
+    /// Another resource already has one of the requested addresses.
     AddressTaken,
-    /// An address named in the call is outside the vSwitch, or the cloud's own.
+    /// A requested address is outside the vSwitch, or is reserved by the cloud.
     AddressInvalid,
-    /// An address to be taken away is not on the ENI.
+    /// An address to be unassigned is not on the ENI.
     AddressNotThere,
     NoSuchEni,
     NoSuchInstance,
     NoSuchVSwitch,
     NoSuchSecurityGroup,
-    /// vSwitch, security group, instance and ENI are not of one zone or VPC.
+    /// The vSwitch, security groups, instance and ENI are not all in the same zone and VPC.
     Elsewhere,
-    /// The ENI, or the instance that it is on, is in a state in which this cannot be done.
+    /// The current state of the ENI or its instance does not allow the operation.
     WrongState,
-    /// The ENI or the security group is another cloud product's, which alone may change it.
+    /// Another cloud product manages the ENI or the security group, and only that product may
+    /// change it.
     Managed,
-    /// The caller may not do this.
+    /// The credentials lack the permission for this call.
     Forbidden,
-    /// The credentials are unknown, ended, or the signature does not fit.
+    /// The credentials are unknown or expired, or the signature does not match.
     Credentials,
-    /// The clock here is too far from the cloud's.
+    /// This machine's clock differs too much from the cloud's.
     Clock,
-    /// What was asked cannot be.
+    /// The request is invalid or unsupported.
     Invalid,
-    /// What answers is not the cloud: HTML, or nothing that can be read.
+    /// The response did not come from the cloud API. For example, it was an HTML page from a proxy.
     NotTheCloud,
-    /// A code that is not known here; not done.
+    /// The cloud returned an error code that Berth does not recognize. The call had no effect.
     Other,
 }
 
 // === impl Error ===
 
 impl Error {
-    /// An error that the cloud has no code for: it never answered, or not readably.
+    /// Creates an error without a cloud error code, for a call that got no response or an
+    /// unreadable one.
     pub fn of(action: &'static str, cause: Cause, message: impl Into<String>) -> Self {
         Self {
             action,
@@ -96,12 +101,13 @@ impl Error {
 // === impl Cause ===
 
 impl Cause {
-    /// Whether it is certain that nothing was done.
+    /// Returns true if the call certainly had no effect.
     pub fn is_certain(self) -> bool {
         !matches!(self, Self::Unknown | Self::Internal | Self::NotTheCloud)
     }
 
-    /// Whether the same call may succeed later without anybody doing anything.
+    /// Returns true if the error is transient, so that the same call may succeed later without any
+    /// intervention.
     pub fn may_pass(self) -> bool {
         matches!(
             self,
@@ -157,7 +163,8 @@ impl Cause {
         }
     }
 
-    /// The next step, which ends the message. Empty where the words or Berth's own message have one, or the server adds it.
+    /// Returns the advice that ends the error message. It is empty if the message already contains
+    /// advice, or the server adds its own.
     fn advice(self, code: &str) -> &'static str {
         match self {
             Self::Unknown | Self::Throttled | Self::Internal | Self::Conflict => {

@@ -1,4 +1,5 @@
-//! What the cloud calls things. Names of its own making: nothing here reads anything into them.
+//! The IDs and names of cloud resources. They are opaque strings, and no meaning is derived from
+//! their contents.
 
 use std::fmt;
 
@@ -8,13 +9,14 @@ macro_rules! name {
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name(String);
         impl $name {
-            /// The cloud's own text; the empty one is no name.
+            /// Wraps an ID from the cloud. Returns `None` if it is empty or too long, or has
+            /// characters other than visible ASCII.
             pub fn new(text: impl Into<String>) -> Option<Self> {
                 let text = text.into();
                 let plain = text.bytes().all(|byte| byte.is_ascii_graphic());
                 (!text.is_empty() && text.len() <= LIMIT && plain).then_some(Self(text))
             }
-            /// The text.
+            /// Returns the ID as a string.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -27,46 +29,47 @@ macro_rules! name {
     };
 }
 
-/// Bytes of the longest name taken from the cloud; its own are under 40.
+/// The maximum length of an ID from the cloud, in bytes. Real IDs are shorter than 40 bytes.
 const LIMIT: usize = 128;
 
 name!(
-    /// A region: `cn-hangzhou`.
+    /// The ID of a region, such as `cn-hangzhou`.
     RegionId
 );
 name!(
-    /// A zone of a region: `cn-hangzhou-i`.
+    /// The ID of a zone within a region, such as `cn-hangzhou-i`.
     ZoneId
 );
 name!(
-    /// A virtual private cloud: `vpc-...`.
+    /// The ID of a virtual private cloud, which has the form `vpc-...`.
     VpcId
 );
 name!(
-    /// A vSwitch as the cloud names it: `vsw-...`. The ledger's own id of one is another thing.
+    /// The cloud's ID of a vSwitch, which has the form `vsw-...`. It is not the same as the
+    /// vSwitch's ID in the ledger.
     CloudVSwitchId
 );
 name!(
-    /// An elastic network interface: `eni-...`.
+    /// The ID of an elastic network interface, which has the form `eni-...`.
     EniId
 );
 name!(
-    /// A virtual machine: `i-...`.
+    /// The ID of an instance (a virtual machine), which has the form `i-...`.
     InstanceId
 );
 name!(
-    /// A security group: `sg-...`.
+    /// The ID of a security group, which has the form `sg-...`.
     SecurityGroupId
 );
 name!(
-    /// A resource group: `rg-...`.
+    /// The ID of a resource group, which has the form `rg-...`.
     ResourceGroupId
 );
 name!(
-    /// A kind of virtual machine: `ecs.g7.4xlarge`.
+    /// The name of an instance type, such as `ecs.g7.4xlarge`.
     InstanceTypeName
 );
 name!(
-    /// The cloud's id of one call, which its support asks for.
+    /// The request ID that the cloud gives each call. Alibaba Cloud's support asks for it.
     CallId
 );

@@ -1,21 +1,23 @@
-//! What an instance type has room for, as the cloud says it.
+//! The ENI and address limits of an instance type, as the cloud reports them.
 
 use crate::id::InstanceTypeName;
 
-/// The numbers of `DescribeInstanceTypes` that pods' networks depend on.
+/// The limits from `DescribeInstanceTypes` that matter for pod networking.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstanceTypeFacts {
     pub name: InstanceTypeName,
-    /// EniQuantity: ENIs, the primary one included.
+    /// The maximum number of ENIs, including the primary one (`EniQuantity`).
     pub enis: u32,
-    /// EniTotalQuantity: with the members of trunks; 0 or less than `enis` = the cloud does not say.
+    /// The maximum number of ENIs including trunk members (`EniTotalQuantity`). A value below
+    /// `enis`, such as 0, means that the cloud did not report it.
     pub total_enis: u32,
-    /// EniPrivateIpAddressQuantity: IPv4 addresses on each, its primary included.
+    /// The maximum number of IPv4 addresses per ENI, including its primary address
+    /// (`EniPrivateIpAddressQuantity`).
     pub addresses_per_eni: u32,
-    /// EniIpv6AddressQuantity: IPv6 addresses on each.
+    /// The maximum number of IPv6 addresses per ENI (`EniIpv6AddressQuantity`).
     pub ipv6_per_eni: u32,
-    /// EniTrunkSupported.
+    /// True if the instance type supports trunk ENIs (`EniTrunkSupported`).
     pub can_trunk: bool,
-    /// EriQuantity: RDMA interfaces.
+    /// The maximum number of RDMA interfaces (`EriQuantity`).
     pub rdma_enis: u32,
 }

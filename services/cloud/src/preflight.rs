@@ -1,5 +1,8 @@
-//! What Berth will find in an account before it changes anything there: which looks are allowed, which zones and vSwitches there
-//! are, and what is missing. Only reads; whether changes are allowed only a change can show.
+//! Checks a cloud account before Berth changes anything in it: which queries are permitted, which
+//! zones and vSwitches exist, and what is missing.
+//!
+//! It makes only read-only calls, so it cannot check the permissions for calls that change
+//! something.
 
 mod findings;
 mod looks;
@@ -13,58 +16,65 @@ use crate::provider::Cloud;
 use crate::vswitch::{CloudVSwitch, Instance, SecurityGroup};
 use ipnet::IpNet;
 
-/// What Berth shall use there. Instances and groups are at most 100 each.
+/// The cloud resources that Berth is going to use, and that preflight should check. There may be at
+/// most 100 instances and 100 security groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Question {
-    /// Machines that will be nodes.
+    /// The instances that will be nodes.
     pub instances: Vec<InstanceId>,
-    /// Of pods; none = all of the instances' VPCs.
+    /// The vSwitches for pods. An empty list means all vSwitches in the instances' VPCs.
     pub vswitches: Vec<CloudVSwitchId>,
-    /// Of pods' ENIs.
+    /// The security groups for the pods' ENIs.
     pub security_groups: Vec<SecurityGroupId>,
 }
 
+/// Everything that preflight has found in the cloud account.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// Each look that was made and how it ended; those that had nothing to look at are left out.
+    /// The result of each API action that was tried. Actions for which there was nothing to query
+    /// are omitted.
     pub rights: Vec<(Action, Result<(), Error>)>,
-    /// Of those asked for, those that are there.
+    /// The requested instances that exist.
     pub instances: Vec<Instance>,
     pub types: Vec<InstanceTypeFacts>,
-    /// Of those asked for, those that are there.
+    /// The requested vSwitches that exist.
     pub vswitches: Vec<CloudVSwitch>,
-    /// Of those asked for and the instances' own, those that are there.
+    /// The security groups that exist, among the requested ones and those of the instances.
     pub security_groups: Vec<SecurityGroup>,
-    /// The blocks that those vSwitches reserve for prefixes.
+    /// The CIDR blocks that these vSwitches reserve for prefixes.
     pub reservations: Vec<(CloudVSwitchId, IpNet)>,
-    /// ENIs in the VPCs that were seen, whoever's, primary ones not counted.
+    /// The number of ENIs in the VPCs that were found, regardless of their owner. Primary ENIs are
+    /// not counted.
     pub enis: usize,
-    /// How many of those the account may have in the region; none = it could not be seen.
+    /// The account's quota for such ENIs in the region, or `None` if it could not be read.
     pub eni_quota: Option<u64>,
-    /// The key may see nothing outside it.
+    /// The configured resource group, if any. The credentials may be unable to see anything outside
+    /// it.
     pub resource_group: Option<ResourceGroupId>,
 }
 
-/// Something that stands in the way, or will.
+/// A problem that preflight has found in the cloud account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Whether Berth cannot work so; else it is advice.
+    /// True if Berth cannot work until this is fixed, and false if it is only advice.
     pub is_missing: bool,
-    /// What, with the names of both sides, and what to do.
+    /// A message that describes the problem, names the resources involved, and gives the remedy.
     pub message: String,
 }
 
-/// Looks at everything that the question names. Ends early at nothing: what cannot be seen is a right that is missing.
+/// Queries all resources that `question` names. A failed query does not stop the others, and is
+/// recorded in [`Seen::rights`].
 pub async fn look(cloud: &dyn Cloud, question: &Question) -> Seen {
     looks::look(cloud, question).await
 }
 
-/// An action as a RAM policy names it.
+/// Returns the action's name as it is written in a RAM (access control) policy, such as
+/// `ecs:DescribeInstances`.
 pub fn permission(action: Action) -> String {
     format!("{}:{}", Product::of(action).name(), action.name())
 }
 
-/// The message for permissions that the cloud denied.
+/// Returns the error message for credentials that lack these permissions.
 pub(crate) fn lacking(permissions: &str) -> String {
     format!(
         "the credentials lack the RAM permission for {permissions}; attach Berth's policy, deploy/ram-policy.json, to their user or role; \
@@ -75,12 +85,14 @@ pub(crate) fn lacking(permissions: &str) -> String {
 // === impl Seen ===
 
 impl Seen {
-    /// What stands in the way of what was asked; what is missing first.
+    /// Returns the problems with the resources in `question`. Those that keep Berth from working
+    /// come first.
     pub fn findings(&self, question: &Question) -> Vec<Finding> {
         findings::findings(self, question)
     }
 
-    /// Whether these groups are of both types, so that no ENI can have them all.
+    /// Returns true if these security groups include both basic and advanced ones. No ENI can have
+    /// both types.
     pub(crate) fn mixes_types(&self, groups: &[SecurityGroupId]) -> bool {
         let named = self
             .security_groups
@@ -91,7 +103,8 @@ impl Seen {
             .all(|kind| named.clone().any(|group| group.is_advanced == Some(*kind)))
     }
 
-    /// Actions whose right cannot be seen without using it.
+    /// Returns the actions that preflight does not try, because their permissions can only be
+    /// checked by changing something.
     pub fn untried() -> impl Iterator<Item = Action> {
         Action::ALL
             .into_iter()

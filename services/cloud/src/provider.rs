@@ -1,4 +1,5 @@
-//! The sender of Alibaba Cloud's calls. It is a trait so that tests and routed networks can replace HTTPS.
+//! The [`Cloud`] trait, which sends calls to Alibaba Cloud. It is a trait so that tests and
+//! networks without a cloud can replace the HTTPS client.
 
 use crate::call::Call;
 use crate::error::Error;
@@ -7,28 +8,30 @@ use crate::reply::Reply;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 
-/// A call with its right to be made.
+/// A cloud API call, with a check for whether it should still be sent.
 #[derive(Clone)]
 pub struct Order {
     pub call: Call,
-    /// Asked at the last moment before the first byte goes out; false = it is not sent, because another leader
-    /// decides by now, or the deadline has passed.
+    /// Called just before the first byte is sent. If it returns false, the call is not sent, for
+    /// example because this server has lost the leadership or a deadline has passed.
     pub still_wanted: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
-/// Carries calls out.
+/// Sends calls to the cloud API.
 ///
-/// A future that is dropped leaves the call's end unknown.
+/// If a call's future is dropped, it is unknown whether the call took effect.
 pub trait Cloud: Send + Sync {
-    /// Carries one call out. Ends by itself, at the latest at the sender's own time limit.
+    /// Sends one call. The future always completes, at the latest when the implementation's own
+    /// timeout expires.
     fn call(&self, order: Order) -> BoxFuture<'static, Result<Reply, Error>>;
 
-    /// Where new ENIs go. The key may be limited to it.
+    /// Returns the resource group for new ENIs, if one is configured. The credentials may be
+    /// limited to that group.
     fn resource_group(&self) -> Option<&ResourceGroupId> {
         None
     }
 
-    /// Whether there are ENIs with it at all; if not, no job is begun for it.
+    /// Returns true if this cloud provides ENIs. If it does not, no cloud job is started.
     fn makes_enis(&self) -> bool {
         true
     }
@@ -37,7 +40,7 @@ pub trait Cloud: Send + Sync {
 // === impl Order ===
 
 impl Order {
-    /// A call that is wanted whatever happens: a look, or a test's.
+    /// Wraps a call that is never cancelled, such as a read-only query or a call in a test.
     pub fn always(call: Call) -> Self {
         Self {
             call,

@@ -1,4 +1,4 @@
-//! What the cloud answers when a call succeeded.
+//! The responses to successful cloud API calls.
 
 use crate::eni::Eni;
 use crate::id::CallId;
@@ -7,42 +7,45 @@ use crate::vswitch::{CloudVSwitch, Instance, SecurityGroup};
 use ipnet::IpNet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// An answer with the cloud's id of the call.
+/// The response to a successful call, with the cloud's request ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// None = the cloud named none.
+    /// The cloud's request ID, or `None` if the response had none.
     pub call: Option<CallId>,
     pub body: Body,
 }
 
-/// What an answer says.
+/// The content of a successful response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// Begun or done; only a look tells which.
+    /// The cloud accepted the call. Only a later query shows whether the operation has finished.
     Accepted,
-    /// The new ENI.
+    /// The ENI that was created.
     Created(Box<Eni>),
     Eni(Box<Eni>),
-    /// What is on the ENI now by this call. Fewer than asked for is possible.
+    /// The IPv4 addresses that the call assigned to the ENI. These may be fewer than were
+    /// requested.
     Assigned4(Vec<Ipv4Addr>),
-    /// What is on the ENI now by this call. Fewer than asked for is possible.
+    /// The IPv6 addresses that the call assigned to the ENI. These may be fewer than were
+    /// requested.
     Assigned6(Vec<Ipv6Addr>),
     Enis(Page<Eni>),
     InstanceTypes(Page<InstanceTypeFacts>),
-    /// Those that are there, of those asked for.
+    /// The requested instances that exist.
     Instances(Vec<Instance>),
     SecurityGroups(Page<SecurityGroup>),
-    /// How many ENIs the account may have in the region, primary ones not counted.
+    /// The maximum number of ENIs that the account may have in the region, not counting primary
+    /// ENIs.
     EniQuota(u64),
-    /// A page of vSwitches; `next` is the next page's number.
+    /// A page of vSwitches. Here, `next` is the number of the next page.
     VSwitches(Page<CloudVSwitch>),
     Reservations(Page<IpNet>),
 }
 
-/// Part of a list.
+/// One page of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<T> {
     pub items: Vec<T>,
-    /// What to ask for the next one with; none = this is the last.
+    /// The token for requesting the next page, or `None` if this is the last page.
     pub next: Option<String>,
 }

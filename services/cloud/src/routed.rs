@@ -1,4 +1,5 @@
-//! No cloud: a plain routed network, on which a vSwitch is a subnet and addresses need nobody's call.
+//! The stand-in for a cloud on a plain routed network. There, a vSwitch is just a subnet, and
+//! assigning an address needs no API call.
 
 use crate::error::{Cause, Error};
 use crate::provider::{Cloud, Order};
@@ -6,8 +7,10 @@ use crate::reply::Reply;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-/// Makes no ENIs, and knows of none: every call ends as not sent. That is no word on what there is: a job that an earlier server
-/// began in a cloud waits for one, and nothing is taken for gone.
+/// A [`Cloud`] that provides no ENIs, and fails every call as not sent.
+///
+/// It deliberately does not return empty lists. A job that an earlier server started in a real
+/// cloud therefore waits for that cloud, and no resource is assumed to be deleted.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Routed;
 

@@ -1,24 +1,26 @@
-//! The token by which the cloud knows a call that it has seen already.
+//! The idempotency token by which the cloud recognizes a repeated call.
 
 use std::fmt;
 
-/// Says that two calls are one: the same token with the same parameters takes effect once (ECS, "How to ensure idempotence").
-/// ASCII, at most 64 characters.
+/// An idempotency token. Calls with the same token and parameters take effect only once (see "How
+/// to ensure idempotence" in the ECS documentation). It has at most 64 ASCII characters.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientToken(String);
 
-/// The cloud's limit, in characters.
+/// The cloud's limit on the length of a token, in characters.
 pub const LIMIT: usize = 64;
 
 // === impl ClientToken ===
 
 impl ClientToken {
-    /// The token of one step of one replicated job: whoever goes on with the job makes the same call. `attempt` grows only when the step
-    /// is begun anew with other parameters, which the cloud would refuse under the old token.
+    /// Returns the token for one step of a cloud job. It is deterministic, so any leader that
+    /// continues the job repeats the same call. `attempt` increases only when the step is restarted
+    /// with other parameters, which the cloud would reject under the old token.
     pub fn of_step(cluster: &str, (job, nonce): (u64, u64), step: u32, attempt: u32) -> Self {
         let whose = match nonce {
-            // As it always was: the end of a call that an older leader made under this token may still be open. Names of clusters that
-            // begin alike are one here, and so is a cluster that was made anew.
+            // A job without a nonce comes from an older release, so keep its old token format. An
+            // earlier leader's call with that token may still take effect. This format cannot
+            // distinguish clusters whose names begin alike, or a cluster that was recreated.
             0 => { cluster.chars() }
                 .filter(char::is_ascii_alphanumeric)
                 .take(12)
@@ -28,7 +30,7 @@ impl ClientToken {
         Self(format!("berth-{whose}-{job:x}-{step:x}-{attempt:x}"))
     }
 
-    /// The text.
+    /// Returns the token as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }

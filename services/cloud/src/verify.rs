@@ -1,6 +1,8 @@
-//! Tries, on one spare instance, the behaviours that the conductor and the simulator assume of the cloud.
+//! Tests on one spare instance whether the real cloud behaves as Berth's cloud jobs and its
+//! simulator assume. This implements `berthctl cloud verify`.
 //!
-//! [`Plan::new`] only reads. In [`run`], each behaviour gets new ENIs, which are deleted before the next one.
+//! [`Plan::new`] makes only read-only calls. [`run`] creates new ENIs for each behaviour that it
+//! checks, and deletes them before the next check.
 
 mod addresses;
 mod api;
@@ -20,18 +22,20 @@ pub use trial::Problem;
 
 use trial::Trial;
 
-/// What a run found.
+/// The results of a verification run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// In the plan's order, up to the failure.
+    /// The result of each check in the order of the plan, up to the point where the run failed.
     pub results: Vec<(&'static Behaviour, Result<(), Problem>)>,
-    /// Why the run ended early.
+    /// The reason why the run ended early, if it did.
     pub failure: Option<String>,
-    /// What could not be deleted, and why.
+    /// The test ENIs that could not be deleted, each with the reason.
     pub left: Vec<String>,
 }
 
-/// Carries the plan out, and cleans up however it ends. `is_interrupted` is asked between calls, so no answer is lost.
+/// Runs the plan's checks, and then deletes the test ENIs, even after a failure. `is_interrupted`
+/// is checked only between calls, so that no response is lost. `begins` is called before each
+/// check.
 pub async fn run(
     api: Api<'_>,
     plan: &Plan,
@@ -64,7 +68,8 @@ pub async fn run(
 // === impl Report ===
 
 impl Report {
-    /// Whether the run was complete, nothing differed, and nothing is left.
+    /// Returns true if the run completed, the cloud behaved as assumed in every check, and all test
+    /// ENIs were deleted.
     pub fn holds(&self) -> bool {
         let differs = self
             .results

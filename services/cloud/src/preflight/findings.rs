@@ -1,4 +1,4 @@
-//! What follows from what was seen.
+//! Derives problems and advice from the results of preflight's queries.
 
 use super::{Finding, Question, Seen, lacking, permission};
 use crate::call::Action;
@@ -6,7 +6,8 @@ use crate::error::Cause;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-/// With fewer zones the loss of one leaves too little room for its pods.
+/// The recommended number of zones. With fewer, the failure of one zone leaves too little capacity
+/// for its pods.
 const ZONES: usize = 3;
 
 pub(super) fn findings(seen: &Seen, question: &Question) -> Vec<Finding> {
@@ -24,11 +25,13 @@ pub(super) fn findings(seen: &Seen, question: &Question) -> Vec<Finding> {
 fn rights(seen: &Seen, findings: &mut Vec<Finding>) {
     for (action, ended) in &seen.rights {
         if let Err(error) = ended {
-            // A role that cannot be assumed is another call's refusal.
+            // Count the error as a missing permission only if this action itself was denied. The
+            // error may instead come from the call that assumes a role.
             let is_denied = error.cause == Cause::Forbidden && error.action == action.name();
             let permission = permission(*action);
             findings.push(match without_account_right(*action) {
-                // Older policies lack it, and Berth works without it.
+                // Treat this as advice only, because older RAM policies lack this permission, and
+                // Berth works without it.
                 _ if *action == Action::ListVSwitchCidrReservations => advice(format!(
                     "Berth cannot avoid the vSwitches' reserved blocks without {permission}: {error}"
                 )),
@@ -42,7 +45,8 @@ fn rights(seen: &Seen, findings: &mut Vec<Finding>) {
     }
 }
 
-/// What is lost without an action that belongs to no resource group.
+/// For an action that needs account-wide permission, returns what Berth cannot do without it.
+/// Returns `None` for other actions.
 fn without_account_right(action: Action) -> Option<&'static str> {
     match action {
         Action::DescribeAccountAttributes => Some("the account's ENI quota is not checked"),
@@ -53,7 +57,8 @@ fn without_account_right(action: Action) -> Option<&'static str> {
     }
 }
 
-/// What was asked for and is not there, where looking was possible.
+/// Reports the requested resources that do not exist. A kind of resource is checked only if its
+/// query succeeded.
 fn absent(seen: &Seen, question: &Question, findings: &mut Vec<Finding>) {
     let could = |action: Action| {
         let mut rights = seen.rights.iter();
@@ -95,7 +100,8 @@ fn unseen<T: Display>(
     }
 }
 
-/// VPCs and zones that do not meet.
+/// Reports problems with the vSwitches: mismatched VPCs, too few zones, reserved blocks, and a lack
+/// of free addresses.
 fn places(seen: &Seen, findings: &mut Vec<Finding>) {
     let vpcs: BTreeSet<_> = seen.vswitches.iter().map(|one| one.vpc.as_str()).collect();
     let zones: BTreeSet<_> = seen.vswitches.iter().map(|one| one.zone.as_str()).collect();
@@ -162,7 +168,8 @@ fn group_types(seen: &Seen, question: &Question, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Instances that Berth could give nothing.
+/// Reports instances whose pods could get no addresses, because there is no vSwitch in their VPC or
+/// zone, or their type supports no secondary ENIs.
 fn machines(seen: &Seen, findings: &mut Vec<Finding>) {
     let zones: BTreeSet<_> = seen.vswitches.iter().map(|one| one.zone.as_str()).collect();
     for instance in &seen.instances {
@@ -189,7 +196,8 @@ fn machines(seen: &Seen, findings: &mut Vec<Finding>) {
     }
 }
 
-/// The machines' ENIs against what the account may have. Those of other regions' and VPCs' machines are not seen.
+/// Reports if the instances could use more ENIs than the account's quota allows. ENIs of other
+/// instances are not taken into account.
 fn quota(seen: &Seen, findings: &mut Vec<Finding>) {
     let Some(quota) = seen.eni_quota else {
         return;

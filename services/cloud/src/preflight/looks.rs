@@ -1,4 +1,4 @@
-//! The looks, one after the other: each knows what the one before has found.
+//! Runs preflight's queries in sequence, because each depends on the results of the earlier ones.
 
 use super::{Question, Seen};
 use crate::call::{Action, Call, DescribeNetworkInterfaces, DescribeVSwitches};
@@ -9,11 +9,12 @@ use crate::provider::{Cloud, Order};
 use crate::reply::{Body, Page};
 use std::collections::BTreeSet;
 
-/// Instance types that one call may name.
+/// The maximum number of instance types that one call may list.
 const TYPES_PER_CALL: usize = 10;
-/// Instances or security groups that one call may name.
+/// The maximum number of instances or security groups that one call may list.
 const IDS_PER_CALL: usize = 100;
-/// So many pages are read of one list; a cloud that always names a next one must not hold us for ever.
+/// The maximum number of pages that are read from one list, so that a cloud which always returns a
+/// next page cannot cause an endless loop.
 const PAGES: usize = 200;
 
 struct Looks<'a> {
@@ -121,7 +122,8 @@ impl Looks<'_> {
     }
 
     async fn security_groups(&mut self, question: &Question) {
-        // Pools use the instances' groups by default, and pods with other groups must pass them.
+        // Also check the instances' own security groups. Pools use them by default, and traffic
+        // from pods with other groups must pass through them.
         let own = self
             .seen
             .instances
@@ -145,7 +147,8 @@ impl Looks<'_> {
         }
     }
 
-    /// The ENIs of all VPCs that were seen, and one of them alone.
+    /// Counts the ENIs in all VPCs that were found. It also describes a single ENI, to test the
+    /// permission for that action.
     async fn enis(&mut self) {
         let mut one: Option<EniId> = None;
         for vpc in self.vpcs() {
@@ -163,7 +166,9 @@ impl Looks<'_> {
             let found = found.await;
             let own = found.iter().filter(|eni| eni.kind != EniKind::Primary);
             self.seen.enis += own.count();
-            // A limited key may list more ENIs than it may read. Its instances' are in its resource group.
+            // Prefer an ENI of one of the instances for the test. Credentials that are limited to a
+            // resource group may list more ENIs than they may describe, and the instances' ENIs are
+            // in that group.
             let is_on_instance = |eni: &&Eni| {
                 let on = eni.attachment.as_ref().map(|on| &on.instance);
                 self.seen
@@ -202,7 +207,8 @@ impl Looks<'_> {
         vpcs.chain(vswitches).collect()
     }
 
-    /// All pages of a list; those before an error, if one comes.
+    /// Returns the items from all pages of a list. If a call fails, returns the items received
+    /// before it.
     async fn pages<T>(
         &mut self,
         call: impl Fn(Option<String>) -> Call,
@@ -223,7 +229,8 @@ impl Looks<'_> {
         items
     }
 
-    /// One call, whose end goes into the rights. Throttling says nothing about them, but it is an end too.
+    /// Makes one read-only call, and records its result in `Seen::rights`. A throttling error is
+    /// recorded too, although it reveals nothing about permissions.
     async fn asked(&mut self, call: Call) -> Option<Body> {
         let action = call.action();
         let answered = match action.only_looks() {
@@ -246,7 +253,7 @@ impl Looks<'_> {
         }
     }
 
-    /// One line for each action: the first error, if there was one.
+    /// Records one result per action: its first error, or success if it never failed.
     fn note(&mut self, action: Action, ended: Result<(), Error>) {
         let rights = &mut self.seen.rights;
         match rights.iter_mut().find(|(known, _)| *known == action) {

@@ -1,4 +1,5 @@
-//! The checks of addresses. `behaviours` says what each one expects.
+//! The checks for assigning and unassigning addresses. The `behaviours` module describes what each
+//! check expects.
 
 use super::api::POLL_MS;
 use super::family::{Family, assign, has_only, unassign};
@@ -11,7 +12,8 @@ use crate::id::EniId;
 use crate::reply::Body;
 use std::net::IpAddr;
 
-/// Addresses that an attached ENI can have besides its primary one.
+/// Returns how many addresses of this IP family an attached ENI can have, not counting its primary
+/// address.
 pub fn room(trial: &Trial<'_>, family: Family) -> usize {
     match family {
         Family::V4 => trial.plan.limits.addresses_per_eni.saturating_sub(1) as usize,
@@ -19,7 +21,8 @@ pub fn room(trial: &Trial<'_>, family: Family) -> usize {
     }
 }
 
-/// Free addresses that fit on one ENI; at least one.
+/// Returns `count` free addresses. Skips the check if `count` is 0, or that many do not fit on one
+/// ENI.
 pub fn fitting(trial: &Trial<'_>, family: Family, count: usize) -> Checked<Vec<IpAddr>> {
     let addresses = trial.free(family, count)?;
     require(
@@ -89,7 +92,8 @@ pub async fn taken(trial: &Trial<'_>, family: Family) -> Checked {
             Cause::AddressTaken,
         )
         .await?;
-    // A list could lag behind. This call shows at once whether the other address stayed free.
+    // Check that the rejected call did not assign its other address, by assigning that address
+    // elsewhere. A list could be stale, whereas this call shows the result at once.
     match trial.send(assign(&holder, free)).await? {
         Err(error) if error.cause == Cause::AddressTaken => {
             ensure(false, "the refused call assigned its other address")
@@ -106,7 +110,8 @@ pub async fn absent(trial: &Trial<'_>, family: Family) -> Checked {
     trial
         .refused(unassign(&eni, &both), Cause::AddressNotThere)
         .await?;
-    // These are refused if the first call removed anything.
+    // Unassign both addresses from their real ENIs. One of these calls fails if the rejected call
+    // removed an address.
     trial.call(unassign(&eni, own)).await?;
     trial.call(unassign(&holder, anothers)).await.map(drop)
 }
@@ -140,7 +145,8 @@ pub async fn reserved(trial: &Trial<'_>, family: Family) -> Checked {
             .map_err(Problem::from)
         {
             Ok(_) => ensure(is_usable, format!("{address} was assigned"))?,
-            // Berth never names a reserved address, so the code does not matter.
+            // Accept any error code for a reserved address. Berth never requests one, so it does
+            // not depend on the code.
             Err(Problem::Differs(why)) => {
                 ensure(!is_usable, format!("{address} was refused: {why}"))?
             }
@@ -163,7 +169,7 @@ pub async fn limit(trial: &Trial<'_>, family: Family) -> Checked {
 }
 
 pub async fn detached(trial: &Trial<'_>, family: Family) -> Checked {
-    // The primary address is one of the ten.
+    // Request one IPv4 address less, because the primary address counts towards the limit of ten.
     let count = ADDRESSES_PER_CALL - usize::from(family == Family::V4);
     let addresses = trial.free(family, count)?;
     let eni = trial.create(trial.spec(&[])?).await?.id;
@@ -186,7 +192,8 @@ pub async fn full_detach(trial: &Trial<'_>, family: Family) -> Checked {
     survive_detach(trial, &eni, &addresses).await
 }
 
-/// Assigns at least one address to an attached ENI, detaches it, and unassigns the first.
+/// Checks that an ENI's addresses survive a detach. It assigns the addresses (at least one) to an
+/// attached ENI, detaches the ENI, and then unassigns the first address.
 pub async fn survive_detach(trial: &Trial<'_>, eni: &EniId, addresses: &[IpAddr]) -> Checked {
     for batch in addresses.chunks(ADDRESSES_PER_CALL) {
         trial.call(assign(eni, batch)).await?;

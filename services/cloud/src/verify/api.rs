@@ -1,4 +1,5 @@
-//! Calls with retries, and lists with all their pages.
+//! Helpers for the verification's API calls, which retry transient errors and read all pages of a
+//! list.
 
 use crate::call::{Call, DescribeNetworkInterfaces};
 use crate::conductor::Look;
@@ -9,10 +10,12 @@ use crate::provider::{Cloud, Order};
 use crate::reply::Body;
 use futures::future::BoxFuture;
 
-/// Between two looks at something that takes time.
+/// The interval at which an operation in progress is polled.
 pub(super) const POLL_MS: u64 = 500;
+/// The pauses before the retries of a call that failed with a transient error.
 const RETRY_PAUSES_MS: [u64; 4] = [500, 1_000, 2_000, 4_000];
-/// A cloud that always names a next page must not hold us for ever.
+/// The maximum number of pages that are read from one list, so that a cloud which always returns a
+/// next page cannot cause an endless loop.
 const PAGES: usize = 200;
 
 /// A monotonic clock. Tests use a simulated one.
@@ -31,7 +34,8 @@ pub struct Api<'a> {
 // === impl Api ===
 
 impl Api<'_> {
-    /// Never repeats a change that may have been made: whether that is safe is still to be shown.
+    /// Makes a call, and retries it after transient errors. A modifying call that may have taken
+    /// effect is never retried, because the verification has yet to show that this is safe.
     pub(super) async fn call(self, call: Call) -> Result<Body, Error> {
         let may_repeat =
             |cause: Cause| cause.may_pass() && (cause.is_certain() || call.action().only_looks());
@@ -78,7 +82,8 @@ impl Api<'_> {
         Ok(listed.into_iter().find(|eni| eni.id == *id))
     }
 
-    /// All ENIs of a VPC. Members come last, and may be there twice.
+    /// Lists all ENIs of a VPC. Trunk members are also queried separately and appended, so they may
+    /// appear twice.
     pub(super) async fn list_vpc(self, vpc: &VpcId) -> Result<Vec<Eni>, Error> {
         let filter = |kind| DescribeNetworkInterfaces {
             vpc: Some(vpc.clone()),
@@ -87,7 +92,8 @@ impl Api<'_> {
         };
         let mut enis = self.list(filter(None)).await?;
         match self.list(filter(Some(EniKind::Member))).await {
-            // An account without trunks may not know the type.
+            // Ignore this error, because an account without trunk support may reject the type
+            // `Member`.
             Err(error) if matches!(error.cause, Cause::Invalid | Cause::Other) => {}
             members => enis.extend(members?),
         }

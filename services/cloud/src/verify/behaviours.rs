@@ -1,4 +1,5 @@
-//! What Berth assumes of the cloud. The simulator's tests have a cloud that deviates for each row.
+//! The list of Berth's assumptions about the cloud, each with its check. For each assumption, the
+//! simulator's tests have a cloud that violates it.
 
 use super::family::Family::{V4, V6};
 use super::trial::{Checked, Trial};
@@ -7,15 +8,16 @@ use futures::future::LocalBoxFuture;
 
 #[derive(Debug)]
 pub struct Behaviour {
-    /// Stable, for scripts.
+    /// The check's name. It is stable, so that scripts can rely on it.
     pub name: &'static str,
     pub assumption: &'static str,
-    /// What a difference means for the user.
+    /// The consequence for the user if the cloud does not behave as assumed.
     pub consequence: &'static str,
     pub(super) check: for<'a> fn(&'a Trial<'a>) -> LocalBoxFuture<'a, Checked>,
 }
 
-/// Assumptions that calls for one spare instance cannot show, or only by disturbing the account.
+/// The assumptions that are not checked, because that would need more than one spare instance, or
+/// would disturb the account.
 pub const NOT_TRIED: &[&str] = &[
     "how packets are forwarded",
     "rate limits",

@@ -1,4 +1,5 @@
-//! The checks of ENIs whose vSwitch or security groups are not their instance's. `behaviours` says what each one expects.
+//! The checks for ENIs whose vSwitch or security groups differ from their instance's. The
+//! `behaviours` module describes what each check expects.
 
 use super::enis::has_groups;
 use super::trial::{Checked, Trial, UNKNOWN, ensure, require};

@@ -1,4 +1,4 @@
-//! Deletes the test ENIs. It relies on as few of the behaviours under test as it can.
+//! Deletes the test ENIs. This relies on as few of the behaviours under test as possible.
 
 use super::api::POLL_MS;
 use super::plan::test_enis;
@@ -10,7 +10,8 @@ use crate::error::{Cause, Error};
 use crate::id::EniId;
 use std::collections::BTreeSet;
 
-/// Also searches for ENIs whose ids never arrived. Returns what is left.
+/// Deletes all test ENIs, including any whose ID was lost with the response to its creation.
+/// Returns a message for each one that could not be deleted.
 pub(super) async fn all(trial: &Trial<'_>) -> Vec<String> {
     if trial.has_lost_create.get() {
         trial.api.timer.sleep(SETTLE_MS).await;
@@ -27,7 +28,9 @@ pub(super) async fn all(trial: &Trial<'_>) -> Vec<String> {
     left
 }
 
-/// Deletes the ENIs that the trial knows, all at once: a trunk refuses until its member is gone. Returns what is left.
+/// Deletes the test ENIs whose IDs are known, and returns a message for each one that could not be
+/// deleted. It retries all of them in rounds, because a trunk cannot be removed until its member is
+/// gone.
 pub(super) async fn known(trial: &Trial<'_>) -> Vec<String> {
     let deadline_ms = trial.api.timer.now_ms() + PATIENCE_MS;
     let mut deleted = BTreeSet::new();
@@ -54,7 +57,8 @@ pub(super) async fn known(trial: &Trial<'_>) -> Vec<String> {
     }
 }
 
-/// Whether it is gone. A list may lag behind a create, so absence counts only after a delete.
+/// Takes the next step to delete an ENI, and returns true once it is gone. Its absence from a list
+/// counts only after a delete call, because the list may not show a new ENI yet.
 async fn step(trial: &Trial<'_>, id: &EniId, deleted: &mut BTreeSet<EniId>) -> Result<bool, Error> {
     let api = trial.api;
     if let Some(eni) = api
@@ -62,7 +66,8 @@ async fn step(trial: &Trial<'_>, id: &EniId, deleted: &mut BTreeSet<EniId>) -> R
         .await?
         .filter(|eni| eni.status == EniStatus::InUse)
     {
-        // The call names the spare instance, so it takes no ENI from another one.
+        // Detach the ENI from the spare instance by name, so that this can never take an ENI from
+        // another instance.
         let trunk = eni.attachment.and_then(|on| on.trunk);
         api.call(Call::DetachNetworkInterface(
             trial.attachment(id, trunk.as_ref()),

@@ -1,4 +1,5 @@
-//! The checks of ENIs. `behaviours` says what each one expects.
+//! The checks for creating, attaching, changing and deleting ENIs. The `behaviours` module
+//! describes what each check expects.
 
 use super::family::{Family, assign, has_only};
 use super::trial::{Checked, Trial, UNKNOWN, ensure, require, unknown_eni};
@@ -242,14 +243,15 @@ pub async fn attach(trial: &Trial<'_>) -> Checked {
 
 pub async fn attach_all(trial: &Trial<'_>) -> Checked {
     let slots = trial.plan.limits.enis;
-    // Skips the check in a vSwitch that is too small.
+    // Skip this check if the vSwitch has too few free addresses for all the ENIs.
     trial.free(Family::V4, slots as usize)?;
     let mut enis = Vec::new();
     for _ in 1..slots {
         enis.push(trial.create(trial.spec(&[])?).await?.id);
     }
     for eni in &enis {
-        // Without retries, which would hide a cloud that attaches one ENI at a time.
+        // Send the call without retries, because they would hide a cloud that attaches only one ENI
+        // at a time.
         let attach = Order::always(Call::AttachNetworkInterface(trial.attachment(eni, None)));
         if let Err(error) = trial.api.cloud.call(attach).await {
             ensure(error.cause != Cause::Conflict, error.to_string())?;
@@ -323,7 +325,8 @@ pub async fn repeated_detach(trial: &Trial<'_>) -> Checked {
     let eni = trial.attached(&[]).await?.id;
     let detach = Call::DetachNetworkInterface(trial.attachment(&eni, None));
     trial.call(detach.clone()).await?;
-    // Without retries, which would wait until the first detach has ended.
+    // Send the second detach without retries, because they would continue until the first detach
+    // has finished.
     if let Err(error) = trial.api.cloud.call(Order::always(detach)).await {
         let now = trial.api.find(&eni).await?;
         require(
@@ -339,7 +342,7 @@ pub async fn repeated_detach(trial: &Trial<'_>) -> Checked {
 
 pub async fn limit(trial: &Trial<'_>) -> Checked {
     let slots = trial.plan.limits.enis;
-    // Skips the check in a vSwitch that is too small.
+    // Skip this check if the vSwitch has too few free addresses for all the ENIs.
     trial.free(Family::V4, slots as usize)?;
     for _ in 1..slots {
         trial.attached(&[]).await?;

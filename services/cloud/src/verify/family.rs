@@ -1,4 +1,4 @@
-//! The calls for addresses, in either family.
+//! Builds the calls that assign and unassign addresses, for both IPv4 and IPv6.
 
 use crate::call::Call;
 use crate::eni::Eni;
@@ -37,7 +37,7 @@ pub(super) fn ipv6(addresses: &[IpAddr]) -> Vec<Ipv6Addr> {
         .collect()
 }
 
-/// The addresses are of one family.
+/// Builds the call that assigns these addresses to the ENI. They must all be of the same IP family.
 pub(super) fn assign(eni: &EniId, addresses: &[IpAddr]) -> Call {
     let (eni, token) = (eni.clone(), token());
     match addresses {
@@ -54,7 +54,8 @@ pub(super) fn assign(eni: &EniId, addresses: &[IpAddr]) -> Call {
     }
 }
 
-/// The addresses are of one family.
+/// Builds the call that unassigns these addresses from the ENI. They must all be of the same IP
+/// family.
 pub(super) fn unassign(eni: &EniId, addresses: &[IpAddr]) -> Call {
     let eni = eni.clone();
     match addresses {
@@ -69,7 +70,7 @@ pub(super) fn unassign(eni: &EniId, addresses: &[IpAddr]) -> Call {
     }
 }
 
-/// Whether the ENI has exactly these addresses besides its primary one.
+/// Returns true if the ENI has exactly these addresses in addition to its primary address.
 pub(super) fn has_only(eni: &Eni, addresses: &[IpAddr]) -> bool {
     BTreeSet::from_iter(eni.addresses().skip(1)) == addresses.iter().copied().collect()
 }
@@ -84,7 +85,7 @@ impl Family {
         }
     }
 
-    /// Addresses that the cloud reserves at the end of a vSwitch.
+    /// Returns how many addresses the cloud reserves at the end of a vSwitch's CIDR.
     pub fn reserved(self) -> u128 {
         if self == Self::V4 { 3 } else { 9 }
     }

@@ -1,4 +1,5 @@
-//! What a run will use, and whether the instance is a spare one. Only reads.
+//! Determines the resources that a verification run will use, and checks that its instance is a
+//! spare one. This makes only read-only calls.
 
 use super::api::Api;
 use super::behaviours::{BEHAVIOURS, Behaviour};
@@ -14,18 +15,19 @@ use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// Every test ENI has this tag, with the instance's id as its value.
+/// The tag that marks every test ENI. Its value is the spare instance's ID.
 pub const TAG: &str = "berth-verify";
-/// One full call, two primary addresses, and the two at the edges.
+/// The number of free addresses that the vSwitch needs: enough for one full call, two primary
+/// addresses, and the first and last usable address.
 const FREE_ADDRESSES_MIN: u64 = ADDRESSES_PER_CALL as u64 + 4;
 
-/// What the user named.
+/// The resources that the user has chosen for the verification.
 #[derive(Clone, Debug)]
 pub struct Target {
     pub instance: InstanceId,
-    /// None = the instance's.
+    /// The vSwitch for the test ENIs, or `None` to use the instance's vSwitch.
     pub vswitch: Option<CloudVSwitchId>,
-    /// Empty = the instance's.
+    /// The security groups for the test ENIs. If this is empty, the instance's groups are used.
     pub security_groups: Vec<SecurityGroupId>,
 }
 
@@ -35,17 +37,17 @@ pub struct Plan {
     pub limits: InstanceTypeFacts,
     pub vswitch: CloudVSwitch,
     pub security_groups: Vec<SecurityGroupId>,
-    /// Test ENIs of an earlier run on this instance. They are deleted first.
+    /// The test ENIs that an earlier run on this instance left behind. They are deleted first.
     pub leftovers: BTreeSet<EniId>,
     pub behaviours: Vec<&'static Behaviour>,
     pub(super) primary: Eni,
-    /// Addresses of the VPC's ENIs.
+    /// The addresses that the VPC's existing ENIs use.
     used: BTreeSet<IpAddr>,
-    /// Their prefixes, and the vSwitch's reservations.
+    /// The IP prefixes of the VPC's existing ENIs, and the vSwitch's reserved blocks.
     blocks: Vec<IpNet>,
 }
 
-/// Why there is no plan, with the remedy.
+/// The reason why the verification cannot run, with its remedy.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Refusal(String);
@@ -53,8 +55,11 @@ pub struct Refusal(String);
 // === impl Plan ===
 
 impl Plan {
+    /// Plans a verification run on the target instance, using only read-only calls.
+    ///
     /// # Errors
-    /// What preflight misses, an instance that is in use, or a vSwitch that does not fit it.
+    /// Fails if preflight finds a blocking problem, the instance is in use, or the vSwitch does not
+    /// suit the instance.
     pub async fn new(api: Api<'_>, target: Target) -> Result<Self, Refusal> {
         let id = &target.instance;
         let question = Question {
@@ -116,7 +121,8 @@ impl Plan {
         let security_groups = Vec::from_iter(BTreeSet::from_iter(groups.clone()));
         let enis = api.list_vpc(&vswitch.vpc).await?;
         let leftovers = test_enis(&enis, id);
-        // Leftovers may be what fills it.
+        // Accept a nearly full vSwitch if an earlier run left test ENIs behind, because deleting
+        // them may free enough addresses.
         if vswitch.available < FREE_ADDRESSES_MIN && leftovers.is_empty() {
             return Err(Refusal(format!(
                 "vSwitch {wanted} has fewer than {FREE_ADDRESSES_MIN} free addresses; name another with --vswitch"
@@ -183,7 +189,8 @@ pub(super) fn description(instance: &InstanceId) -> String {
     format!("made by berthctl cloud verify on {instance}")
 }
 
-/// The description finds them in a cloud that drops tags.
+/// Returns the IDs of the test ENIs that were created for this instance. They are recognized by
+/// their tag, or by their description in case the cloud drops tags.
 pub(super) fn test_enis(enis: &[Eni], instance: &InstanceId) -> BTreeSet<EniId> {
     let is_marked = |eni: &&Eni| {
         eni.tags
