@@ -1,19 +1,19 @@
-//! A vSwitch as the cloud shows it.
+//! vSwitches, instances and security groups, as the cloud API describes them.
 
 use crate::id::*;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CloudVSwitch {
     pub id: CloudVSwitchId,
-    /// Its name; may be empty.
+    /// The vSwitch's name, which may be empty.
     pub name: String,
     pub vpc: VpcId,
     pub zone: ZoneId,
-    /// Its IPv4 CIDR, as the cloud writes it.
+    /// The vSwitch's IPv4 CIDR, in the cloud's format.
     pub cidr: String,
-    /// Its IPv6 CIDR, if it has one.
+    /// The vSwitch's IPv6 CIDR, if it has one.
     pub ipv6_cidr: Option<String>,
-    /// IPv4 addresses that are left, by the cloud's count of a moment ago.
+    /// The number of free IPv4 addresses. The cloud's count may be slightly out of date.
     pub available: u64,
 }
 
@@ -23,16 +23,18 @@ pub struct Instance {
     pub instance_type: InstanceTypeName,
     pub zone: ZoneId,
     pub vpc: Option<VpcId>,
-    /// Those of its primary ENI.
+    /// The security groups of the instance's primary ENI.
     pub security_groups: Vec<SecurityGroupId>,
-    /// Whether it runs, as the cloud says: `Running`, `Stopped`, ...
+    /// The instance's status in the cloud API, such as `Running` or `Stopped`.
     pub status: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecurityGroup {
     pub id: SecurityGroupId,
-    /// An advanced group isolates its members, and is in no rule together with another group. None = the cloud did not say.
+    /// Whether this is an advanced security group, or `None` if the cloud did not report its type.
+    /// An advanced group isolates its members, and cannot be used in a rule together with another
+    /// group.
     pub is_advanced: Option<bool>,
     pub vpc: Option<VpcId>,
 }

@@ -1,4 +1,5 @@
-//! The steps that the checks are written in.
+//! The helpers from which the verification's checks are built, such as creating an ENI or waiting
+//! for a list to show a change.
 
 use super::api::{Api, POLL_MS};
 use super::family::{Family, assign, ipv4, ipv6, token, unassign};
@@ -13,23 +14,25 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// Ends an id that no resource has.
+/// The suffix for an ID that no real resource has.
 pub(super) const UNKNOWN: &str = "00000000000000000000";
-/// A run takes turns among so many free addresses.
+/// The number of free addresses through which a run rotates when it picks test addresses.
 const CANDIDATES: usize = 512;
-/// The search for them ends after so many, because an IPv6 prefix is too long to walk.
+/// The maximum number of addresses that are searched for free ones, because an IPv6 prefix is too
+/// large to search completely.
 const SEARCHED: usize = 1 << 16;
 
-/// Why a behaviour was not confirmed.
+/// The reason why a check did not confirm the assumed behaviour.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    /// What the cloud did instead.
+    /// The cloud behaved differently. The message describes what it did.
     #[error("{0}")]
     Differs(String),
-    /// What this instance, vSwitch or account lacks for the check.
+    /// The check was skipped. The message describes what the instance, vSwitch or account lacks for
+    /// it.
     #[error("{0}")]
     Skipped(String),
-    /// The run cannot go on. This says nothing about the behaviour.
+    /// The run cannot continue. This reveals nothing about the behaviour under test.
     #[error("{0}")]
     Failed(String),
 }
@@ -39,11 +42,11 @@ pub(super) type Checked<T = ()> = Result<T, Problem>;
 pub(super) struct Trial<'a> {
     pub api: Api<'a>,
     pub plan: &'a Plan,
-    /// Those that are still to be deleted.
+    /// The test ENIs that still have to be deleted.
     pub enis: RefCell<BTreeSet<EniId>>,
     pub has_lost_create: Cell<bool>,
     is_interrupted: &'a dyn Fn() -> bool,
-    /// Addresses handed out so far, by family.
+    /// The number of test addresses that have been picked so far, for each IP family.
     taken: [Cell<usize>; 2],
 }
 
@@ -88,7 +91,8 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// Tries each change on an ENI that does not exist, so that nothing is created that could not be deleted.
+    /// Checks the permissions for the modifying calls, by trying each on an ENI that does not
+    /// exist. This ensures that the run creates nothing that it could not delete.
     pub async fn check_permissions(&self) -> Checked {
         let eni = unknown_eni();
         let mut calls = vec![
@@ -127,7 +131,9 @@ impl<'a> Trial<'a> {
                 missing.push(crate::preflight::permission(action));
             }
         }
-        // An ENI that does not exist is in no resource group, so such a key may be denied everything on it.
+        // If every call was denied and a resource group is configured, the result is inconclusive,
+        // so continue. A nonexistent ENI is in no resource group, so credentials limited to one may
+        // be denied all calls for it.
         if missing.len() == tried && self.api.cloud.resource_group().is_some() {
             return Ok(());
         }
@@ -139,7 +145,7 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// The vSwitch's first and last address.
+    /// Returns the first and last address of the vSwitch's CIDR for this IP family, as numbers.
     pub fn bounds(&self, family: Family) -> Checked<(u128, u128)> {
         let vswitch = &self.plan.vswitch;
         let cidr = if family == Family::V4 {
@@ -159,7 +165,9 @@ impl<'a> Trial<'a> {
         parsed.ok_or_else(|| Problem::Differs(format!("the vSwitch's CIDR is {cidr:?}")))
     }
 
-    /// Addresses that no ENI had, from the end of the vSwitch. The two at its edges have a check of their own.
+    /// Returns `count` addresses from the end of the vSwitch that no ENI had when the run was
+    /// planned. The first and last usable address are left out, because a separate check tests
+    /// them.
     pub fn free(&self, family: Family, count: usize) -> Checked<Vec<IpAddr>> {
         let (first, last) = self.bounds(family)?;
         let inner = (first + 2..last - family.reserved())
@@ -170,7 +178,7 @@ impl<'a> Trial<'a> {
             .filter(|address| !self.plan.is_used(*address))
             .take(CANDIDATES)
             .collect();
-        // The check's ENIs need primary addresses too.
+        // Require two spare addresses, because the check's ENIs need primary addresses too.
         require(
             count + 2 <= free.len(),
             "the vSwitch has too few free addresses",
@@ -184,7 +192,8 @@ impl<'a> Trial<'a> {
         Tags::from([(TAG.to_owned(), self.plan.instance.id.to_string())])
     }
 
-    /// A test ENI with these addresses besides its primary one.
+    /// Returns the parameters for creating a test ENI that has these addresses in addition to its
+    /// primary one.
     pub fn spec(&self, addresses: &[IpAddr]) -> Checked<CreateNetworkInterface> {
         Ok(CreateNetworkInterface {
             vswitch: self.plan.vswitch.id.clone(),
@@ -216,7 +225,8 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// The cloud's answer. Remembers what is to be cleaned up.
+    /// Sends a call, and returns the cloud's result. It also records any ENI that was or may have
+    /// been created, so that it is deleted later.
     pub async fn send(&self, call: Call) -> Checked<Result<Body, Error>> {
         self.check_interruption()?;
         let creates = matches!(call, Call::CreateNetworkInterface(_));
@@ -229,7 +239,8 @@ impl<'a> Trial<'a> {
         Ok(answer)
     }
 
-    /// A call that must succeed, and names only addresses that this run has not used.
+    /// Sends a call that must succeed. Its addresses must be ones that this run has not used, so an
+    /// address conflict means that another resource has one, and ends the run.
     pub async fn call(&self, call: Call) -> Checked<Body> {
         self.send(call).await?.map_err(|error| match error.cause {
             Cause::AddressTaken => Problem::Failed(format!("something else, such as a load balancer, has a test address ({}); name an unused vSwitch with --vswitch", error.message)),
@@ -237,7 +248,8 @@ impl<'a> Trial<'a> {
         })
     }
 
-    /// A call that must be refused, with a code that Berth takes for this cause.
+    /// Sends a call that the cloud must reject, and checks that Berth maps the error code to
+    /// `cause`.
     pub async fn refused(&self, call: Call, cause: Cause) -> Checked {
         let action = call.action().name();
         let answer = match self.send(call).await? {
@@ -258,7 +270,7 @@ impl<'a> Trial<'a> {
         )))
     }
 
-    /// Returns the ENI as a list shows it once it is available.
+    /// Creates an ENI, waits until a list shows it as available, and returns it as listed.
     pub async fn create(&self, spec: CreateNetworkInterface) -> Checked<Eni> {
         let Body::Created(eni) = self.call(Call::CreateNetworkInterface(spec)).await? else {
             return Err(Problem::Differs("the answer has no ENI".to_owned()));
@@ -269,7 +281,7 @@ impl<'a> Trial<'a> {
         .await
     }
 
-    /// A new ENI on the instance.
+    /// Creates an ENI with these addresses, and attaches it to the spare instance.
     pub async fn attached(&self, addresses: &[IpAddr]) -> Checked<Eni> {
         let eni = self.create(self.spec(addresses)?).await?;
         self.attach(&eni.id, None).await
@@ -293,7 +305,8 @@ impl<'a> Trial<'a> {
             .await
     }
 
-    /// Waits as long as the conductor lets a list lag behind.
+    /// Waits until a list shows the ENI in a state that satisfies `holds`. The timeout is
+    /// `SETTLE_MS`, the longest lag of lists that Berth's cloud jobs allow for.
     pub async fn shows(
         &self,
         id: &EniId,
@@ -317,7 +330,8 @@ impl<'a> Trial<'a> {
             .remove(0))
     }
 
-    /// Waits until the list is as expected.
+    /// Polls the list of ENIs until it satisfies `holds`, and fails the check if that takes longer
+    /// than `limit_ms`.
     pub async fn lists(
         &self,
         filter: DescribeNetworkInterfaces,

@@ -1,4 +1,5 @@
-//! The checks of trunks and their members. `behaviours` says what each one expects.
+//! The checks for trunk ENIs and their members. The `behaviours` module describes what each check
+//! expects.
 
 use super::addresses::{fitting, survive_detach};
 use super::enis::finds;
@@ -11,7 +12,8 @@ use crate::error::{Cause, Error};
 use crate::id::EniId;
 use crate::reply::Body;
 
-/// Trunks are by invitation, and Berth does without them where they are refused.
+/// Turns the cloud's rejection of a trunk ENI into a skipped check. Trunks are available only by
+/// invitation, and Berth works without them.
 fn without_trunks(error: Error) -> Problem {
     match error.cause {
         Cause::Invalid | Cause::Forbidden | Cause::Other => {
@@ -21,7 +23,8 @@ fn without_trunks(error: Error) -> Problem {
     }
 }
 
-/// A new trunk on the instance, and its member.
+/// Creates a trunk ENI on the spare instance, and attaches a new member ENI to it. Returns the
+/// trunk's ID and the member.
 async fn trunk_with_member(trial: &Trial<'_>) -> Checked<(EniId, Eni)> {
     require(
         trial.plan.limits.can_trunk,
