@@ -31,8 +31,8 @@ pub(super) fn assign<'a>(
     check(&working, there)?;
     if there.len() < of(&working, family(&working)).len() && working.in_doubt() {
         // Only some addresses are on the ENI, and an earlier call with an unknown outcome may still
-        // add the rest. Release the added ones to pods now, unless the job has IPv6 addresses,
-        // because a pod needs both families.
+        // add the rest. Make the added addresses available to pods now, unless the job has IPv6
+        // addresses, because a pod needs both families.
         if of(&working, Family::V6).is_empty() {
             working.idle(there);
         }
