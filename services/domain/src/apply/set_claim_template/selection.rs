@@ -1,5 +1,5 @@
-//! Validates which pods a claim template selects. No two templates may select the same pods for the
-//! same vSwitch.
+//! Validates which pods a claim template selects. Two templates in one namespace must not have the
+//! same workload, selector and vSwitch.
 
 use super::slots;
 use crate::apply::set_pod_networking::selector;
@@ -35,8 +35,8 @@ pub(super) fn check(
         return Err(invalid("workload", reason));
     }
     let is_twin = |other: &&Arc<ClaimTemplate>| {
-        // Two templates may select the same pods if their vSwitches differ, because they then apply
-        // to different interfaces.
+        // From cluster version 6 on, two templates may have the same workload and selector if their
+        // vSwitches differ, because they then apply to different interfaces.
         let is_apart = other.vswitch != template.vswitch && version >= OVERLAY;
         other.name != *name
             && other.name.cluster == name.cluster
