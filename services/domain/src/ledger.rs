@@ -215,8 +215,8 @@ impl Ledger {
     }
 
     /// Advances the ledger's clocks to the times of a log entry. From cluster version 5 on, the
-    /// wall time can go back by more than `CLOCKS_DIFFER_MS`. Before that, a clock that was briefly
-    /// ahead left the ledger's wall time ahead too.
+    /// wall time also follows a backward step that is larger than `CLOCKS_DIFFER_MS`. Before that
+    /// it never decreased, so a clock that was briefly ahead had a lasting effect.
     fn pass_time(&mut self, ledger_time_ms: u64, wall_time_ms: u64) {
         self.ledger_time_ms = self.ledger_time_ms.max(ledger_time_ms);
         let goes_back = self.cluster_row.version >= MACHINES

@@ -19,7 +19,7 @@ const TICK_MS: u64 = 250;
 /// The highest tick that the clock can produce. It leaves room to keep counting after a clock that
 /// was decades ahead.
 const TICKS_MAX: u32 = u32::MAX - (1 << 24);
-/// The highest hand-over number. It must stay within the limit that network.proto documents.
+/// The highest hand-over number. network.proto promises that the numbers stay below 2^32 - 2.
 const HANDOVER_MAX: u32 = u32::MAX - 2;
 /// How far a restored cluster's ticks run ahead of its clock, because the clocks of the lost
 /// cluster may have been ahead.
