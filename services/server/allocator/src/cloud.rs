@@ -26,8 +26,8 @@ use berth_domain::id::Principal;
 use std::sync::Arc;
 
 /// How long an unused ENI that is missing from the ledger must have been seen before Berth deletes
-/// it. This is both the default and the usual minimum of `--orphan-after-s`. The delay does not
-/// apply during `berthctl cloud release`.
+/// it. This is both the default and the lowest non-zero value of `--orphan-after-s`. The delay does
+/// not apply during `berthctl cloud release`.
 pub const ORPHAN_AFTER_MS: u64 = 600_000;
 
 /// The cloud client and its settings, from which each leader term's [`CloudActor`] is created.
