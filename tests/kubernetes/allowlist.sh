@@ -7,13 +7,14 @@
 set -euo pipefail
 programs=$(realpath "${1:?usage: allowlist.sh FOLDER [HELM-ARGUMENT...]}")
 export NAME=${NAME:-allow-$$} NODES=2 STACK=dual CNI_BIN=none TOPOLOGY=lan LEAN=1 PATIENCE=120
+export GUIDE=deploy/docs/own-address.md
 . "$(dirname "$0")/partner.sh"
 
 blames_password() { [[ $(kubectl get bgppeer router --output wide) == *Warning*password* ]]; }
 
 start_pod() {
   kubectl create namespace "$VSWITCH" >/dev/null
-  guide "2b. A pod's own address" >/dev/null
+  guide "1. Claim the address" >/dev/null
   kubectl create service clusterip sip --tcp 80 >/dev/null
   addresses[$VSWITCH]="$ADDRESS $(kubectl get pod sip-0 --output 'jsonpath={.status.podIPs[1].ip}')"
 }
@@ -28,7 +29,7 @@ in_default() { VSWITCH=default "$@"; }
 runs_on() { [ "$(kubectl get pod sip-0 --output 'jsonpath={.spec.nodeName} {.status.phase}')" = "$1 Running" ]; }
 was_called_by() { [[ $(kubectl logs sip-0 | tr -d '[]') == *"$1:"* ]]; }
 is_reached() { [[ $(kubectl berth explain default/sip-0) == *"$ADDRESS is reached"* ]]; }
-try_guide() { admit; guide "4b. Try the pod's address"; }
+try_guide() { admit; guide "3. Try it"; }
 
 try_pod() { # NODE
   local host
@@ -60,11 +61,11 @@ install_on_lan "$programs" "${@:2}"
 kubectl cordon n2 >/dev/null
 
 step "a range of the LAN"
-guide "1a. A range of the LAN" >/dev/null
+guide "A range of the LAN" >/dev/null
 start_pod
 
 step "a subnet by BGP with $ROUTER, at first with a wrong password"
-guide "1b. A subnet by BGP" >/dev/null
+guide "A subnet by BGP" >/dev/null
 start_router
 start_pod
 VSWITCH=default

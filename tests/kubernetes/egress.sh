@@ -7,6 +7,7 @@
 set -euo pipefail
 programs=$(realpath "${1:?usage: egress.sh FOLDER [HELM-ARGUMENT...]}")
 export NAME=${NAME:-egress-$$} NODES=3 STACK=dual CNI_BIN=none TOPOLOGY=lan LEAN=1 PATIENCE=120
+export GUIDE=deploy/docs/shared-address.md
 . "$(dirname "$0")/partner.sh"
 LOG=$STATE/partner.log
 
@@ -17,7 +18,7 @@ has_one_announcer() { [ "$(claim .status.node)" = "$(claim '.status.egress.annou
 
 start_replicas() {
   kubectl create namespace "$VSWITCH" >/dev/null
-  guide "2a. One address for many pods" >/dev/null
+  guide "1. Claim the address" >/dev/null
   addresses[$VSWITCH]=$(claim '.status.addresses[*]')
   kubectl run ordinary --image "$APP" -- sh -c 'trap exit TERM; sleep 365d & wait' >/dev/null
   kubectl wait --for=condition=Ready pod/ordinary --timeout=300s >/dev/null
@@ -32,7 +33,7 @@ try_replicas() {
     for pod in $(replicas); do [ "$(call_partner "$pod" "$host")" = partner ]; done
     is_refused ordinary "$host"
   done
-  guide "4a. Try the shared address"
+  guide "3. Try it"
 }
 
 # A pod sends its name again only after the answer to the last one, and never connects again.
@@ -89,11 +90,11 @@ outside nft 'table inet stateful { chain forward { type filter hook forward prio
 start_listener
 
 step "a range of the LAN"
-guide "1a. A range of the LAN" >/dev/null
+guide "A range of the LAN" >/dev/null
 start_replicas
 
 step "a subnet by BGP with $ROUTER"
-PASSWORD=PASSWORD guide "1b. A subnet by BGP" >/dev/null
+PASSWORD=PASSWORD guide "A subnet by BGP" >/dev/null
 start_router
 start_replicas
 

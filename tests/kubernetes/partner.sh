@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# What the tests of the allowlist guide share: its commands, the nodes' router, and the host behind it.
+# What the tests of the two allowlist guides share: their commands, the nodes' router, and the host behind it.
+# Set GUIDE to the guide's page. Headings are looked up there and in allowlist.md, which sets up the subnet.
 ROUTER=${ROUTER:-BIRD}
 ROUTER=${ROUTER^^}
 [[ $ROUTER =~ ^(BIRD|FRR)$ ]] || { echo "set ROUTER to BIRD or FRR" >&2; exit 2; }
@@ -20,8 +21,8 @@ kubectl() {
   if [ "$1" = berth ]; then shift; berthctl "${@/#default\//$VSWITCH/}"; else outside kubectl --namespace "$VSWITCH" "$@"; fi
 }
 code_under() { # HEADING: prints the section's code, for a dual-stack cluster
-  awk -v heading="$1" 'sub(/^##+ /, "") { is_here = $0 == heading } /^```/ { is_code = !is_code; next }
-    is_here && is_code { sub(/# ipv6Cidr/, "ipv6Cidr"); print }' deploy/docs/allowlist.md
+  awk -v heading="$1" 'FNR == 1 { is_here = 0 } sub(/^##+ /, "") { is_here = $0 == heading } /^```/ { is_code = !is_code; next }
+    is_here && is_code { sub(/# ipv6Cidr/, "ipv6Cidr"); print }' deploy/docs/allowlist.md "${GUIDE:?}"
 }
 guide() { # HEADING
   local commands
@@ -56,13 +57,13 @@ start_router() {
 }
 call_partner() { kubectl exec "$1" -- timeout 4 wget -qO- "http://$2:8080/"; } # POD HOST
 is_refused() { [[ $(call_partner "$@" 2>&1) == *"Connection refused"* ]]; }
-admit() { nft flush ruleset; guide "3. The firewall"; }
+admit() { nft flush ruleset; guide "2. Admit the address in the firewall"; }
 await_rollout() { kubectl --namespace berth rollout status statefulset,deployment,daemonset --timeout=400s >/dev/null; }
 
 install_on_lan() { # FOLDER [HELM-ARGUMENT...]
   start_cluster "$1"
   start_partner
-  helm install berth deploy/chart --namespace berth --create-namespace --set 'subnets[0].cidr=10.144.0.0/16,subnets[0].ipv6Cidr=fd00:244::/64' \
+  helm install berth deploy/chart --namespace berth --create-namespace --set 'subnets[0].cidr=10.144.0.0/16,subnets[0].ipv6Cidr=fd00:144::/64' \
     --set "network.cgroup=/$NAME-\$(NODE)" "${@:2}" >/dev/null
   kubectl wait --for=condition=Ready node --all --timeout=400s >/dev/null
   await_rollout
