@@ -3,8 +3,7 @@
 
 pub mod announce;
 pub mod bgp;
-mod egress;
-pub mod egress_ip;
+pub mod egress_claim;
 mod enis;
 pub mod fast_path;
 mod firewall;
@@ -18,6 +17,7 @@ pub mod policy;
 pub mod preflight;
 pub mod reverse_path;
 pub mod services;
+mod source_routes;
 pub mod upkeep;
 
 use std::collections::BTreeMap;
@@ -52,8 +52,14 @@ const FEATURES: [Feature; 17] = [
     Feature(services::reconcilers, NOTHING),
     Feature(bgp::reconcilers, bgp::remove),
     Feature(announce::reconcilers, announce::remove),
-    Feature(egress::reconcilers, berth_datapath::egress::remove),
-    Feature(egress_ip::reconcilers, berth_datapath::egress_ip::remove),
+    Feature(
+        source_routes::reconcilers,
+        berth_datapath::source_routes::remove,
+    ),
+    Feature(
+        egress_claim::reconcilers,
+        berth_datapath::egress_claim::remove,
+    ),
     Feature(flows::reconcilers, berth_datapath::flows::remove),
     // The clean-up restores the `rp_filter` settings itself, because their earlier values are saved
     // in the state folder.
@@ -88,7 +94,7 @@ pub struct Parts {
     pub streams: &'static Streams,
     pub bgp: &'static bgp::Bgp,
     pub announcer: &'static announce::Announcer,
-    pub egress_ips: &'static egress_ip::EgressIps,
+    pub egress_ips: &'static egress_claim::EgressIps,
     pub policy: &'static policy::Policy,
     pub services: &'static services::Services,
     /// Records the pods' connections. `None` if flow recording is disabled.

@@ -11,7 +11,7 @@ use axum::http::header;
 use axum::routing::get;
 use berth_client::Certificates;
 use berth_conventions::reason::Reason;
-use berth_datapath::egress;
+use berth_datapath::source_routes;
 use berth_datapath::{Denials, Problem};
 use berth_listener::{Acceptor, Listener, Port, serve_http};
 use berth_telemetry::{
@@ -193,7 +193,7 @@ impl Metrics {
         let faults = reasons.filter(|reason| {
             ![Reason::DataPathPaused, Reason::AgentTaskFailing].contains(reason)
                 && !is_note(reason)
-                && !egress::WARNINGS.contains(reason)
+                && !source_routes::WARNINGS.contains(reason)
         });
         self.problems.set(faults.count() as f64);
         self.policy_errors

@@ -22,7 +22,7 @@ use crate::cni::spool::Spool;
 use crate::cni::{Service, socket};
 use crate::features::announce::{self, Announcer};
 use crate::features::bgp::Bgp;
-use crate::features::egress_ip::{self, EgressIps};
+use crate::features::egress_claim::{self, EgressIps};
 use crate::features::flows::export::Export;
 use crate::features::flows::{self, Flows};
 use crate::features::health::limits;
@@ -155,7 +155,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
         .links
         .with(move |node| {
             node.set_cluster(saved);
-            egress_ip::restore(parts, node);
+            egress_claim::restore(parts, node);
             Ok(())
         })
         .await?;
@@ -328,7 +328,7 @@ fn spawn_streams(
         watch::run(handler, client, session, streams).await;
     });
     if cluster.settings.overlay.is_some() {
-        tokio::spawn(egress_ip::sync::run(parts, connect()?));
+        tokio::spawn(egress_claim::sync::run(parts, connect()?));
     }
     if let Some(mode) = policy.mode {
         tokio::spawn(watch::run(policy, connect()?, session, streams));

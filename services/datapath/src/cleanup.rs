@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use crate::ProxyFence;
-use crate::features::{announce, egress, firewall, route_export};
+use crate::features::{announce, firewall, route_export, source_routes};
 use crate::kernel::nftables::{ListedRule, ManagedTable, Nftables};
 use crate::kernel::{Item, Kernel, Link, Protocol, Selector, octets};
 use crate::model::error::{During, Error};
@@ -47,7 +47,7 @@ pub fn shrink(ended: &BTreeSet<IpAddr>) -> Result<(), Error> {
         }
     }
     let routed = announce::routed_addresses()?;
-    egress::retain(&routed)?;
+    source_routes::retain(&routed)?;
     announce::retain(&routed)?;
     route_export::retain(|_, to| !ended.iter().any(|address| to == IpNet::from(*address)))?;
     narrow_rules(&overlay_pods)?;

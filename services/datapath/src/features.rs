@@ -4,8 +4,7 @@
 pub mod announce;
 pub mod counter;
 pub mod echo;
-pub mod egress;
-pub mod egress_ip;
+pub mod egress_claim;
 pub mod fast_path;
 pub mod fence;
 pub mod firewall;
@@ -17,4 +16,5 @@ pub mod policy;
 pub mod reverse_path;
 pub mod route_export;
 pub mod services;
+pub mod source_routes;
 pub mod speakers;

@@ -33,8 +33,8 @@ pub use features::policy::denials::{Denials, DeniedPackets};
 pub use features::policy::remove as remove_policies;
 pub use features::reverse_path::ReversePathFilters;
 pub use features::{
-    announce, echo, egress, egress_ip, firewall, flows, nat_bypass, route_export, services,
-    speakers,
+    announce, echo, egress_claim, firewall, flows, nat_bypass, route_export, services,
+    source_routes, speakers,
 };
 pub use host::Host;
 pub use host::monitor::Topic;
@@ -48,7 +48,7 @@ pub use model::attachment::{
 };
 pub use model::attachment::{GATEWAY_IPV4, NODE_LOCAL_DNS, node_hop};
 pub use model::cluster::{Changes, ClusterState, Location, NodeId, Peer, Problem};
-pub use model::egress_ip::EgressIp;
+pub use model::egress_claim::EgressIp;
 pub use model::encoded::Encoded;
 pub use model::error::Error;
 pub use model::outside::{Announce, Outside};

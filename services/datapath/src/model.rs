@@ -2,7 +2,7 @@
 
 pub mod attachment;
 pub mod cluster;
-pub mod egress_ip;
+pub mod egress_claim;
 pub mod encoded;
 pub mod error;
 pub mod outside;

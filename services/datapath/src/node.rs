@@ -5,7 +5,7 @@ mod alias;
 mod connections;
 mod detours;
 mod dhcp;
-mod egress_ip;
+mod egress_claim;
 mod enis;
 mod fast_path;
 mod filters;
@@ -83,7 +83,7 @@ pub struct Node {
     bridges: Bridges,
     own_sources: Arc<OwnSources>,
     cluster: ClusterSubnets,
-    egress: egress_ip::State,
+    egress: egress_claim::State,
     /// The subnets' settings for outside hosts, and the pod addresses in subnets shared with other
     /// hosts, as last applied to existing connections.
     applied_outside: Option<(BTreeMap<IpNet, Outside>, BTreeSet<IpAddr>)>,
@@ -138,7 +138,7 @@ impl Node {
             own_sources: Arc::default(),
             applied_outside: None,
             cluster: ClusterSubnets::default(),
-            egress: egress_ip::State::default(),
+            egress: egress_claim::State::default(),
             withdrawn: BTreeSet::new(),
             enis: BTreeMap::new(),
             has_unrecorded: false,

@@ -27,6 +27,7 @@ pub use error::{Error, chain};
 pub use known::Known;
 pub use objects::{NetworkPolicy, Object, Pod};
 
+mod blocking_webhooks;
 mod cache;
 mod certificates;
 mod clock;
@@ -47,4 +48,3 @@ mod runner;
 mod scheduling;
 mod servers;
 mod subnets;
-mod webhooks;

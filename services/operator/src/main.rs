@@ -62,7 +62,7 @@ fn start(arguments: &Arguments) -> Result<(), Error> {
         }) => runtime.block_on(node::run(arguments, node, *certificate_only)),
         Some(Command::Install(node)) => runtime.block_on(node::install(arguments, node)),
         Some(Command::Survey(node)) => runtime
-            .block_on(node::survey::run(node))
+            .block_on(node::network_probe::run(node))
             .map_err(Error::Node),
     }
 }

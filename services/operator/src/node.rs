@@ -11,9 +11,9 @@ mod folders;
 mod foreign;
 mod install;
 mod installer;
+pub mod network_probe;
 mod pod_lookup;
 mod runtime;
-pub mod survey;
 
 use std::path::{Path, PathBuf};
 
@@ -95,7 +95,7 @@ pub async fn run(arguments: &Arguments, node: &Node, certificate_only: bool) -> 
         never = clock::watch(&node.name, arguments.kubeconfig.as_deref()) => match never {},
         never = crate::servers::mirror(arguments, None, |map| drop(hosts.send_replace(map.clone()))) => match never {},
         never = crate::servers::poll::answer(arguments, &node.name, &node.socket, hosts.subscribe()) => match never {},
-        never = crate::servers::survey::answer(arguments, &node.name, &node.socket, hosts.subscribe()) => match never {},
+        never = crate::servers::folder_search::answer(arguments, &node.name, &node.socket, hosts.subscribe()) => match never {},
         never = pod_lookup::serve(node, arguments.kubeconfig.as_deref()) => match never {},
         never = Installer::new(installation, None).run() => match never {},
         () = stopped => Ok(()),
@@ -113,7 +113,7 @@ pub async fn install(arguments: &Arguments, node: &Node) -> Result<(), Error> {
     let socket = runtime::enter_node().map_err(Error::Node)?;
     tokio::select! {
         never = Installer::new(installation, socket).run() => match never {},
-        never = crate::servers::survey::list_folders(arguments.chart.volumes.as_deref(), &node.socket) => match never {},
+        never = crate::servers::folder_search::list_folders(arguments.chart.volumes.as_deref(), &node.socket) => match never {},
         () = stopped => Ok(()),
     }
 }

@@ -18,7 +18,9 @@ use crate::network::{Network, PolicyMode};
 use crate::resources::Kind;
 use crate::runner::Runner;
 use crate::scheduling::Scheduling;
-use crate::{Error, cluster, data_path, remaining_enis, resources, servers, subnets, webhooks};
+use crate::{
+    Error, blocking_webhooks, cluster, data_path, remaining_enis, resources, servers, subnets,
+};
 
 /// The name under which the servers know this operator's stream of Kubernetes state.
 const SOURCE: &str = "operator";
@@ -123,7 +125,7 @@ async fn compete(
         never = Box::pin(servers::run(arguments, kubernetes, runner)) => match never {},
         never = data_path::delete_leftovers(arguments, kubernetes, runner) => match never {},
         never = optional(network.as_mut().map(|network| network.keep(runner))) => match never {},
-        never = Box::pin(webhooks::report(kubernetes, namespace, runner)), if arguments.chart.network.is_some() => match never {},
+        never = Box::pin(blocking_webhooks::report(kubernetes, namespace, runner)), if arguments.chart.network.is_some() => match never {},
         never = relist => match never {},
         () = &mut stopped => Ok(()),
     };

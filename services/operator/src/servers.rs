@@ -8,6 +8,7 @@ mod copy;
 mod disks;
 #[cfg(test)]
 mod fixtures;
+pub mod folder_search;
 mod founding;
 mod hosts;
 mod isolation;
@@ -23,7 +24,6 @@ mod rollout;
 mod scale;
 mod snapshot;
 mod steps;
-pub mod survey;
 mod volumes;
 mod votes;
 

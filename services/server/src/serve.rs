@@ -23,8 +23,8 @@ mod upkeep;
 
 use crate::config::{self, Config, Flags, LogFormat};
 use berth_client::{Certificates, HostsFile};
+use berth_disks::State;
 use berth_domain::id::Endpoint;
-use berth_inventory::State;
 use berth_listener::{Listener, Port};
 use berth_telemetry as telemetry;
 use berthd_api::peer::Dialer;

@@ -24,7 +24,7 @@ use tokio::task::spawn_blocking;
 use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
 use crate::features::bgp::Bgp;
-use crate::features::egress_ip::EgressIps;
+use crate::features::egress_claim::EgressIps;
 use crate::kernel::Kernel;
 use crate::mutex::Mutex;
 use crate::pods::Pods;

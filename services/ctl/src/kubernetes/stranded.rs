@@ -1,7 +1,7 @@
 //! Explains why the cluster has no leader, using information that only Kubernetes has: the state of
 //! the servers' nodes, their crashes, and the operator's report on their disks.
 
-use berth_inventory::published::{CONFIG_MAP, WAITING};
+use berth_disks::published::{CONFIG_MAP, WAITING};
 use clap::ArgMatches;
 use serde_json::Value;
 

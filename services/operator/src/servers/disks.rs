@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use berth_client::Client;
 use berth_conventions::rebuild::CURRENT;
-use berth_inventory::published::{CONFIG_MAP, DECIDED, FOLDERS, Location, UNDECIDED, WAITING};
-use berth_inventory::{Candidate, Disk, Folder, Lineage, Plan, State, Summary, choose};
+use berth_disks::published::{CONFIG_MAP, DECIDED, FOLDERS, Location, UNDECIDED, WAITING};
+use berth_disks::{Candidate, Disk, Folder, Lineage, Plan, State, Summary, choose};
 use berth_proto::v1::ListMembersResponse;
 use futures::future;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -17,9 +17,9 @@ use serde_json::json;
 
 use super::apis::{Apis, save, value};
 use super::copy::Manifest;
+use super::folder_search::Folders;
 use super::is_ready;
 use super::snapshot::Snapshot;
-use super::survey::Folders;
 use crate::failure::Failure;
 
 /// The timeout for asking a server about its disk.

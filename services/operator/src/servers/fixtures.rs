@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use berth_inventory::{Disk, Folder, Lineage, State, Summary};
+use berth_disks::{Disk, Folder, Lineage, State, Summary};
 use k8s_openapi::api::core::v1::Node;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::disks::gather;
+use super::folder_search::Folders;
 use super::plan::Server;
 use super::snapshot::Snapshot;
-use super::survey::Folders;
 use super::volumes::HOSTNAME;
 
 fn object<K: DeserializeOwned>(value: Value) -> K {

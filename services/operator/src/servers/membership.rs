@@ -17,13 +17,13 @@ use tracing::info;
 
 use super::apis::{Apis, delete};
 use super::disks::{self, Inventory};
+use super::folder_search::Survey;
 use super::founding::Founding;
 use super::isolation::Isolation;
 use super::plan::{ClusterState, in_a_voters_way};
 use super::rebuild::{Progress, Rebuilder, poll};
 use super::record::{Members, Record};
 use super::snapshot::{Snapshot, Timers};
-use super::survey::Survey;
 use super::votes::{Layout, Place, Step};
 use super::{GATHER, budget, follow_pods, nodes, placement, pods, scale, steps};
 use crate::cache::Cache;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_inventory::{State, Summary};
+use berth_disks::{State, Summary};
 use berth_proto::v1::ListMembersResponse;
 use kube::ResourceExt;
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ use super::record::Members;
 use super::snapshot::{Snapshot, Timers};
 use super::volumes::is_bound;
 use super::votes::Layout;
-use super::{is_ready, node_of, nodes, survey};
+use super::{folder_search, is_ready, node_of, nodes};
 
 /// How long placements stay in effect if they do not succeed. They block other server moves and
 /// rebuilds, so they must not last forever.
@@ -81,7 +81,7 @@ pub fn update(
         return None;
     }
     if !has_leader {
-        if timers.lasted("no leader answers") < survey::OPEN_FOR {
+        if timers.lasted("no leader answers") < folder_search::OPEN_FOR {
             return None;
         }
         resume(snapshot, members)?;

@@ -1,7 +1,7 @@
 //! Decides which server creates the cluster, which labels and annotations the server pods get, and
 //! which server occupies a node that a raft member needs. This module does no I/O.
 
-use berth_inventory::{Disk, State};
+use berth_disks::{Disk, State};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use serde_json::{Value, json};

@@ -23,7 +23,7 @@ use super::copy::{self, Manifest};
 use super::plan::Server;
 use super::record::Members;
 use super::snapshot::{Snapshot, Timers};
-use super::{hosts, nodes, survey};
+use super::{folder_search, hosts, nodes};
 use crate::failure::{Failure, within};
 use crate::runner::TaskError;
 pub use lock::Lock;
@@ -87,7 +87,7 @@ impl<'a> Rebuilder<'a> {
                     ))
                 }
                 None if !has_leader
-                    && timers.lasted("no leader answers") > survey::OPEN_FOR * 2 =>
+                    && timers.lasted("no leader answers") > folder_search::OPEN_FOR * 2 =>
                 {
                     proof::standstill(snapshot).map_or(Progress::Idle, Progress::Waiting)
                 }

@@ -12,7 +12,7 @@ mod plan;
 pub use plan::{ClaimStatus, Input, Plan, Report, Verdict};
 
 use crate::admission::AdmissionGate;
-use crate::release::supports_egress_claims;
+use crate::caller_version::supports_egress_claims;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, EgressChange, SetEgress};
 use berth_domain::id::{ClaimName, ClusterName, Namespace, NodeId, NodeName, SessionEpoch};

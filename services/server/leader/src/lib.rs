@@ -9,6 +9,7 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod auditor;
+pub mod caller_version;
 pub mod egress;
 pub mod engine;
 pub mod guard;
@@ -16,7 +17,6 @@ pub mod old_claims;
 pub mod outside;
 pub mod refusals;
 pub mod registration;
-pub mod release;
 pub mod reservation_expiry;
 pub mod scheduling;
 pub mod sessions;

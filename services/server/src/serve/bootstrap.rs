@@ -4,9 +4,9 @@
 use super::disk::LocalDisk;
 use super::{Error, first_server, rebuild, standby};
 use crate::config::{Config, Member, Start};
+use berth_disks::State;
 use berth_domain::id::{Endpoint, MemberId, NodeName};
 use berth_domain::version::applies;
-use berth_inventory::State;
 use berth_proto::peer::v1::{JoinRequest, PeerMember};
 use berth_raft::log_store::LogStore;
 use berth_raft::start::Start as RaftStart;

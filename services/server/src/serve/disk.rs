@@ -2,7 +2,7 @@
 //! node. The server answers that query whether or not its replica is running.
 
 use crate::config::Config;
-use berth_inventory::{Disk, Folder, State, Summary, folder};
+use berth_disks::{Disk, Folder, State, Summary, folder};
 use berth_proto::v1::disks_server::Disks;
 use berth_proto::v1::{GetDiskRequest, GetDiskResponse};
 use std::os::unix::fs::MetadataExt;

@@ -9,7 +9,7 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
 use berth_client::Certificates;
-use berth_inventory::State;
+use berth_disks::State;
 use berth_proto::v1::RefusalCode;
 use berth_proto::v1::disks_server::DisksServer;
 use berth_telemetry::Registry;

@@ -2,8 +2,8 @@
 //! volumes (the data of former members) once they can no longer be needed.
 
 use super::disk::LocalDisk;
+use berth_disks::{Folder, Summary, folder};
 use berth_domain::id::MemberId;
-use berth_inventory::{Folder, Summary, folder};
 use berthd_api::peer::VitalsTable;
 use berthd_leader::Reads;
 use berthd_recovery::offline::summary_of;

@@ -3,7 +3,7 @@
 use crate::harness::*;
 use crate::load::client;
 use crate::three::{Plan, until};
-use berth_inventory::{Disk, State, Summary, folder};
+use berth_disks::{Disk, State, Summary, folder};
 use berth_proto::v1;
 use std::fs;
 use std::os::unix::fs::symlink;

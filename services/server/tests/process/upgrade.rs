@@ -7,7 +7,7 @@ use berth_domain::version::applies;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::sessions_client::SessionsClient;
-use berthd_leader::release::is_upgraded;
+use berthd_leader::caller_version::is_upgraded;
 
 const RAISED: &str = "raised the cluster version";
 const WAIT: &str = "--cluster-version-waits-for-agents";

@@ -38,6 +38,7 @@ const MOVED: &[(&str, &str)] = &[
     ("berth_agent::announce", "berth_agent::features::announce"),
     ("berth_agent::cluster::health", "berth_agent::features::health"),
     ("berth_agent::cluster::health::probes", "berth_agent::features::peers::probes"),
+    ("berth_agent::features::egress_ip", "berth_agent::features::egress_claim"),
     ("berth_agent::health", "berth_agent::features::health"),
     ("berth_agent::health::probes", "berth_agent::features::peers::probes"),
     ("berth_agent::kernel::fast_path", "berth_agent::features::fast_path"),

@@ -168,7 +168,7 @@ fn the_folder_of_0_8_0_opens() {
     open_recorded_folder("c32fae33");
 
     let folder = Path::new(GOLDEN).with_file_name("c32fae33");
-    let egress = crate::features::egress_ip::EgressIps::open(&folder, "worker-1");
+    let egress = crate::features::egress_claim::EgressIps::open(&folder, "worker-1");
     let orders = egress.applied().borrow().clone();
     let claim = &orders.claims[0];
     assert_eq!(claim.claim, "default/billing/egress=partner");

@@ -3,7 +3,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use berth_conventions::rebuild::{COPY, CURRENT, PREVIOUS};
-use berth_inventory::Lineage;
+use berth_disks::Lineage;
 use berth_proto::v1::LedgerCopy;
 use clap::ValueEnum;
 use prost::Message;

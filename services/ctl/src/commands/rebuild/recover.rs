@@ -2,7 +2,7 @@
 //! data of a surviving server.
 
 use berth_conventions::output::note;
-use berth_inventory::{Candidate, choose};
+use berth_disks::{Candidate, choose};
 use clap::ValueEnum;
 
 use super::servers::{Progress, Servers};
@@ -175,10 +175,7 @@ fn plan(
     Ok((plan, source))
 }
 
-fn best<'a>(
-    survivors: &'a [Survivor],
-    choice: &berth_inventory::Plan,
-) -> Result<&'a Survivor, Error> {
+fn best<'a>(survivors: &'a [Survivor], choice: &berth_disks::Plan) -> Result<&'a Survivor, Error> {
     if !choice.majority.is_empty() && choice.majority.iter().all(|at| survivors[*at].is_in_use) {
         return Err(Error::with_remedy(
             "a majority of the servers still have their data, so they can elect a leader without a recovery",
@@ -206,7 +203,7 @@ fn describe(candidate: &Candidate) -> String {
 
 #[cfg(test)]
 mod tests {
-    use berth_inventory::Plan;
+    use berth_disks::Plan;
 
     use super::{Survivor, best};
 

@@ -1,7 +1,7 @@
 //! Implements `kubectl berth restore`, which rebuilds the servers on Kubernetes from a backup.
 
 use berth_conventions::output::note;
-use berth_inventory::{Candidate, choose};
+use berth_disks::{Candidate, choose};
 use clap::Args;
 use serde::Deserialize;
 

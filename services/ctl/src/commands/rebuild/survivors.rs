@@ -2,8 +2,8 @@
 //! operator has found on the nodes.
 
 use berth_conventions::output::note;
-use berth_inventory::published::{CONFIG_MAP, DECIDED, FOLDERS, Location, UNDECIDED};
-use berth_inventory::{Candidate, Summary};
+use berth_disks::published::{CONFIG_MAP, DECIDED, FOLDERS, Location, UNDECIDED};
+use berth_disks::{Candidate, Summary};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use super::{AGENTS, Subnet};
 use crate::failure::{Failure, within};
 use crate::network::{other_network, service_cidrs, surroundings};
-use crate::node::survey::Survey;
+use crate::node::network_probe::Survey;
 use crate::resources::{Kind, Resources};
 use crate::subnets::is_managed;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use berth_inventory::State;
+use berth_disks::State;
 use berth_proto::v1::LedgerCopy;
 use kube::ResourceExt;
 

@@ -8,11 +8,11 @@
 
 use super::begin::{self, NewCluster, RecoveryRequest, recover_ledger};
 use super::{Error, Plan, summary_of};
+use berth_disks::Summary;
 use berth_domain::Ledger;
 use berth_domain::event::{Chain, EventGroup};
 use berth_domain::id::{ClusterId, ClusterName, Revision};
 use berth_domain::row::RecoveryKind;
-use berth_inventory::Summary;
 use berth_raft::log_store::{Loaded, LogStore};
 use berth_raft::state_machine::StateMachine;
 use berth_store::directory::{Directory, Identity, Options};

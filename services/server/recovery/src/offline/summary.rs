@@ -1,8 +1,8 @@
 //! Summarizes a member's data, so that the possible sources for a recovery can be compared.
 
+use berth_disks::Summary;
 use berth_domain::Ledger;
 use berth_domain::id::MemberId;
-use berth_inventory::Summary;
 use berth_raft::log_store::Membership;
 
 /// Builds the summary of a member's data from its ledger and membership. The fields that come from

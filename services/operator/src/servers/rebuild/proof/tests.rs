@@ -80,7 +80,7 @@ fn an_absent_api_server_proves_nothing() {
 }
 
 /// The three voters, on their recorded folders.
-fn answering(states: [State; 3], reported: &[berth_inventory::Folder]) -> Snapshot {
+fn answering(states: [State; 3], reported: &[berth_disks::Folder]) -> Snapshot {
     let servers = (0..)
         .zip(states)
         .map(|(at, state)| server(at, state, folder(10 + at, &[10, 11, 12], 70)));

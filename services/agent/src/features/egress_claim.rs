@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fs, io};
 
-use berth_datapath::egress_ip::{EgressRoutes, Plan, end_outdated_connections};
+use berth_datapath::egress_claim::{EgressRoutes, Plan, end_outdated_connections};
 use berth_datapath::{EgressIp, Error, Node, Topic};
 use berth_proto::v1::NodeEgress;
 use prost::Message;

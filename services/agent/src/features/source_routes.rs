@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_conventions::reason::Reason;
-use berth_datapath::egress::{BgpRouter, Input, SessionState, SourceRoutes};
+use berth_datapath::source_routes::{BgpRouter, Input, SessionState, SourceRoutes};
 use berth_datapath::{Problem, Topic};
 use berth_proto::v1::BgpSession;
 use tokio::time::{Instant, timeout};

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use crate::features::echo::{Hop, Hops};
-use crate::features::egress::Tables;
+use crate::features::source_routes::Tables;
 pub use crate::kernel::conntrack::Translation;
 use crate::kernel::nftables::ManagedTable;
 use crate::kernel::{DEVICE, EGRESS_IP_PRIORITIES, Item, Kernel, Protocol, Selector, conntrack};

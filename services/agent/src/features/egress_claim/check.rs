@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use berth_conventions::reason::Reason;
 use berth_datapath::announce::routed_addresses;
 use berth_datapath::echo::{Hop, tracked_request};
-use berth_datapath::egress_ip::{Translation, router, sweep};
+use berth_datapath::egress_claim::{Translation, router, sweep};
 use berth_datapath::{EgressIp, Error, Problem};
 use tracing::debug;
 

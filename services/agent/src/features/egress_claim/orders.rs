@@ -12,11 +12,11 @@ pub fn decode(orders: &NodeEgress, node: &str) -> Vec<EgressIp> {
     orders
         .claims
         .iter()
-        .map(|claim| egress_ip(claim, node))
+        .map(|claim| egress_claim(claim, node))
         .collect()
 }
 
-fn egress_ip(assignment: &EgressAssignment, node: &str) -> EgressIp {
+fn egress_claim(assignment: &EgressAssignment, node: &str) -> EgressIp {
     let destinations = assignment.destinations.iter();
     let mut claim = EgressIp {
         name: assignment.claim.clone(),
