@@ -10,18 +10,16 @@ pub mod network;
 
 pub mod principal;
 
-pub(crate) mod authorisation;
+pub mod authorisation;
 
 mod trace;
 
-pub(crate) mod decode;
-mod encode;
+pub mod decode;
+pub mod encode;
 
-mod admin;
-mod allocator;
+pub mod allocator;
 mod calls;
 mod checks;
-mod event;
 mod facts;
 mod network_policy;
 mod peer;
@@ -31,7 +29,6 @@ mod queries;
 mod recovery;
 mod sessions;
 
-pub use admin::{AdminService, WATCH_FLOWS};
 pub use allocator::AllocatorService;
 pub use calls::Calls;
 pub use checks::ChecksService;
@@ -45,9 +42,16 @@ pub use sessions::SessionsService;
 use principal::Caller;
 use tonic::{Request, Status};
 
+/// The gRPC path of the stream on which agents receive queries of their flows.
+pub const WATCH_FLOWS: &str = "/berth.v1.Flows/Watch";
+/// The gRPC path on which agents answer those queries.
+const ANSWER_FLOWS: &str = "/berth.v1.Flows/Answer";
+/// The gRPC path on which an agent gets pod names for the flows that it exports.
+const EXPORT_FLOWS: &str = "/berth.v1.Flows/Export";
+
 /// Splits a request into its message and the authenticated caller, which the `entry` layer has
 /// stored in its extensions.
-fn taken<T>(mut request: Request<T>) -> Result<(Caller, T), Status> {
+pub fn taken<T>(mut request: Request<T>) -> Result<(Caller, T), Status> {
     let caller = request.extensions_mut().remove::<Caller>();
     // A request without a caller has bypassed authentication, so refuse it.
     let caller =

@@ -29,11 +29,11 @@ pub use histories::PeerHistories;
 pub use links::Links;
 pub use local_replica::LocalReplica;
 pub use membership::Membership;
-pub(crate) use membership::{Audit, MemberList};
+pub use membership::{Audit, MemberList};
 pub use pacer::Pacer;
 pub use registry::{LeaderList, Registry, SavedMembers};
 pub use snapshots::PeerSnapshots;
-pub(crate) use vitals::Vitals;
+pub use vitals::Vitals;
 pub use vitals::VitalsTable;
 
 use berth_domain::id::{Endpoint, MemberId};

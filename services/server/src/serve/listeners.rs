@@ -22,10 +22,11 @@ use berthd_api::grpc::entry::Entry;
 use berthd_api::grpc::limits::*;
 use berthd_api::grpc::principal::Caller;
 use berthd_api::grpc::{
-    AdminService, AllocatorService, Calls, ChecksService, FactsService, NetworkPoliciesService,
-    PeerService, Queries, RecoveryService, SessionsService,
+    AllocatorService, Calls, ChecksService, FactsService, NetworkPoliciesService, PeerService,
+    Queries, RecoveryService, SessionsService,
 };
 use berthd_api::peer::{self, LocalMember, Replica};
+use berthd_api_admin::AdminService;
 use berthd_diagnostics::leader::LeaderFindings;
 use berthd_leader::Backend;
 use berthd_watch::network::Network;

@@ -17,11 +17,12 @@ use berth_store::directory::Note;
 use berth_telemetry::Registry as MetricRegistry;
 use berthd_allocator::cloud::Provision;
 use berthd_api::grpc::gateway::Gateway;
-use berthd_api::grpc::{AdminService, Calls, Queries};
+use berthd_api::grpc::{Calls, Queries};
 use berthd_api::peer::{
     Announcement, Dialer, Links, LocalMember, LocalReplica, Membership, PeerHistories,
     PeerSnapshots, REMIND_EVERY, Registry, Replica, VitalsTable, slow_disk,
 };
+use berthd_api_admin::AdminService;
 use berthd_diagnostics::leader::LeaderFindings;
 use berthd_diagnostics::usage::forecaster::Forecaster;
 use berthd_leader::engine::{Engine, EngineOptions, Registered};

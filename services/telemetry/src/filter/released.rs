@@ -20,6 +20,7 @@ const MOVED: &[(&str, &str)] = &[
     ("berthd::gate::raise", "berthd_leader::upgrade"),
     ("berthd::gate::session", "berthd_leader::sessions"),
     ("berthd::grpc", "berthd_api::grpc"),
+    ("berthd::grpc::admin", "berthd_api_admin"),
     ("berthd::history", "berthd_replica::history"),
     ("berthd::journal", "berthd_replica::journal"),
     ("berthd::network_policy", "berthd_watch::network_policy"),
@@ -35,6 +36,7 @@ const MOVED: &[(&str, &str)] = &[
     ("berthd::usage", "berthd_diagnostics::usage"),
     ("berthd::usage::lapse", "berthd_leader::reservation_expiry"),
     ("berthd::versions", "berthd_replica::versions"),
+    ("berthd_api::grpc::admin", "berthd_api_admin"),
     ("berth_agent::announce", "berth_agent::features::announce"),
     ("berth_agent::cluster::health", "berth_agent::features::health"),
     ("berth_agent::cluster::health::probes", "berth_agent::features::peers::probes"),
@@ -132,7 +134,7 @@ mod tests {
     fn every_new_name_is_a_module() {
         let services = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         for (_, new) in MOVED {
-            let (package, module) = new.split_once("::").expect("a module");
+            let (package, module) = new.split_once("::").unwrap_or((new, "lib"));
             let folder = package
                 .replace("berthd", "server")
                 .replace("berth_", "")

@@ -31,7 +31,8 @@ mod first_add;
 mod omitted;
 mod requests;
 
-pub(super) use encode::{assigned, fencing, fencing_of, gateway};
+pub use encode::gateway;
+pub(super) use encode::{assigned, fencing, fencing_of};
 pub(super) use requests::allocate;
 use requests::{allocate_all, collect, release};
 
@@ -331,7 +332,7 @@ impl Allocator for AllocatorService {
 }
 
 /// Returns an error if the caller is a node and tries to act for a different node.
-pub(super) fn own_node(caller: &Caller, node: &NodeName) -> Result<(), Failure> {
+pub fn own_node(caller: &Caller, node: &NodeName) -> Result<(), Failure> {
     if caller.speaks_for(node.as_str()) {
         return Ok(());
     }

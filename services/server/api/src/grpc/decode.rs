@@ -18,14 +18,14 @@ use std::ops::RangeInclusive;
 /// The result of decoding a field: its value, or a refusal that names the field.
 pub type Decoded<T> = Result<T, Refusal>;
 
-pub(crate) fn invalid(field: &'static str, reason: impl Display) -> Refusal {
+pub fn invalid(field: &'static str, reason: impl Display) -> Refusal {
     let reason = reason.to_string();
     Refusal::Invalid { field, reason }
 }
 
 /// Parses an identifier with the constructor `new`, which checks its length and characters. An
 /// error names `field`.
-pub(crate) fn name<T>(
+pub fn name<T>(
     field: &'static str,
     text: &str,
     new: fn(&str) -> Result<T, id::Error>,
@@ -34,7 +34,7 @@ pub(crate) fn name<T>(
 }
 
 /// Parses an optional identifier with the constructor `new`. Returns `None` if the text is empty.
-pub(crate) fn optional_name<T>(
+pub fn optional_name<T>(
     field: &'static str,
     text: &str,
     new: fn(&str) -> Result<T, id::Error>,
@@ -50,7 +50,7 @@ pub(crate) fn optional_name<T>(
 pub(crate) const DEFAULT_CLUSTER: &str = "default";
 
 /// Returns the cluster name from a request, or `DEFAULT_CLUSTER` if it is empty.
-pub(crate) fn cluster_or_default(said: &str) -> &str {
+pub fn cluster_or_default(said: &str) -> &str {
     match said {
         "" => DEFAULT_CLUSTER,
         said => said,
@@ -60,7 +60,7 @@ pub(crate) fn cluster_or_default(said: &str) -> &str {
 /// Decodes an attachment key from a CNI plugin or an administrator, using the default cluster if it
 /// names none. Do not use this for agents' reports, where an empty cluster means that it is
 /// unknown.
-pub(crate) fn attachment_or_default(mut key: Option<v1::AttachmentKey>) -> Decoded<AttachmentKey> {
+pub fn attachment_or_default(mut key: Option<v1::AttachmentKey>) -> Decoded<AttachmentKey> {
     if let Some(key) = key.as_mut().filter(|key| key.cluster.is_empty()) {
         key.cluster = DEFAULT_CLUSTER.into();
     }
@@ -69,7 +69,7 @@ pub(crate) fn attachment_or_default(mut key: Option<v1::AttachmentKey>) -> Decod
 
 /// Decodes an attachment key, which identifies an allocation by its cluster, network, container and
 /// interface.
-pub(crate) fn attachment(key: Option<v1::AttachmentKey>) -> Decoded<AttachmentKey> {
+pub fn attachment(key: Option<v1::AttachmentKey>) -> Decoded<AttachmentKey> {
     let key = key.ok_or_else(|| invalid("attachment", "is missing"))?;
     Ok(AttachmentKey {
         cluster: name("attachment.cluster", &key.cluster, ClusterName::new)?,
@@ -100,7 +100,7 @@ pub(crate) fn named(key: Option<v1::AttachmentKey>) -> Decoded<Named> {
 }
 
 /// Decodes the namespace, name and UID of a sandbox's pod. All of them may be empty.
-pub(crate) fn pod(pod: Option<v1::PodIdentity>) -> Decoded<PodIdentity> {
+pub fn pod(pod: Option<v1::PodIdentity>) -> Decoded<PodIdentity> {
     let pod = pod.unwrap_or_default();
     Ok(PodIdentity {
         namespace: name("pod.namespace", &pod.namespace, Namespace::new)?,
@@ -110,7 +110,7 @@ pub(crate) fn pod(pod: Option<v1::PodIdentity>) -> Decoded<PodIdentity> {
 }
 
 /// Parses a single IP address in any of its accepted notations.
-pub(crate) fn address(field: &'static str, text: &str) -> Decoded<IpAddr> {
+pub fn address(field: &'static str, text: &str) -> Decoded<IpAddr> {
     parse::address(text).map_err(|error| invalid(field, error))
 }
 
@@ -125,7 +125,7 @@ pub(crate) fn stranger(said: v1::Stranger) -> Decoded<Stranger> {
 }
 
 /// Parses a list with at most one address per IP family, and returns it with IPv4 first.
-pub(crate) fn addresses(field: &'static str, texts: &[String]) -> Decoded<Vec<IpAddr>> {
+pub fn addresses(field: &'static str, texts: &[String]) -> Decoded<Vec<IpAddr>> {
     if texts.len() > limits::ADDRESSES_MAX {
         let (count, limit) = (texts.len(), limits::ADDRESSES_MAX);
         return Err(invalid(
@@ -139,7 +139,7 @@ pub(crate) fn addresses(field: &'static str, texts: &[String]) -> Decoded<Vec<Ip
 
 /// Parses a list of addresses, ranges and CIDRs, such as a vSwitch's exclusions or the ranges to
 /// choose a claim's address from.
-pub(crate) fn ranges(field: &'static str, texts: &[String]) -> Decoded<Vec<AddressRange>> {
+pub fn ranges(field: &'static str, texts: &[String]) -> Decoded<Vec<AddressRange>> {
     let mut ranges = Vec::new();
     for text in texts {
         ranges.extend(parse::ranges(text).map_err(|error| invalid(field, error))?);
@@ -154,7 +154,7 @@ pub(crate) fn ranges(field: &'static str, texts: &[String]) -> Decoded<Vec<Addre
 
 /// Returns the items of a repeated string field. An entry may itself hold several items, separated
 /// by commas, semicolons or newlines.
-pub(crate) fn items(texts: &[String]) -> impl Iterator<Item = &str> {
+pub fn items(texts: &[String]) -> impl Iterator<Item = &str> {
     let all = texts.iter().flat_map(|text| text.split([',', ';', '\n']));
     all.map(str::trim).filter(|item| !item.is_empty())
 }
@@ -177,7 +177,7 @@ pub struct SubnetFields<'a> {
 /// Decodes the subnet of one IP family, or returns `None` if no CIDR is given. Refuses host bits in
 /// the CIDR, the wrong IP family, special-purpose ranges, and a gateway outside the subnet. The
 /// ledger checks everything else.
-pub(crate) fn subnet(fields: &SubnetFields<'_>) -> Decoded<Option<Subnet>> {
+pub fn subnet(fields: &SubnetFields<'_>) -> Decoded<Option<Subnet>> {
     let SubnetFields {
         cidr_field,
         cidr,
@@ -247,10 +247,7 @@ pub(crate) fn subnet(fields: &SubnetFields<'_>) -> Decoded<Option<Subnet>> {
 }
 
 /// Parses the search words of a query. Returns `None` if the text contains no words.
-pub(crate) fn words(
-    field: &'static str,
-    text: &str,
-) -> Decoded<Option<berthd_replica::history::Words>> {
+pub fn words(field: &'static str, text: &str) -> Decoded<Option<berthd_replica::history::Words>> {
     match text.len() {
         0..=512 => Ok(berthd_replica::history::Words::of(text)),
         _ => Err(invalid(
@@ -287,7 +284,7 @@ fn never_of_a_pod(network: IpNet) -> Option<(&'static str, &'static str)> {
 }
 
 /// Parses a vSwitch's network kind, which is "routed" (the default) or "vpc".
-pub(crate) fn network_kind(text: &str) -> Decoded<NetworkKind> {
+pub fn network_kind(text: &str) -> Decoded<NetworkKind> {
     match text {
         "" | "routed" => Ok(NetworkKind::Routed),
         "vpc" => Ok(NetworkKind::Vpc),
@@ -300,7 +297,7 @@ pub(crate) fn network_kind(text: &str) -> Decoded<NetworkKind> {
 
 /// Parses a vSwitch's fencing mode. The default and "cloud" both give `Manual`, which a vSwitch in
 /// a VPC treats as cloud fencing.
-pub(crate) fn fencing(text: &str) -> Decoded<Fencing> {
+pub fn fencing(text: &str) -> Decoded<Fencing> {
     match text.trim().to_ascii_lowercase().as_str() {
         "" | "manual" | "cloud" => Ok(Fencing::Manual),
         "lease" => Ok(Fencing::Lease),
@@ -314,7 +311,7 @@ pub(crate) fn fencing(text: &str) -> Decoded<Fencing> {
 
 /// Parses a claim's release policy: "never", "delete" or a duration such as "ttl=10m". The default
 /// is "never", because that cannot lose an address.
-pub(crate) fn policy(text: &str) -> Decoded<Policy> {
+pub fn policy(text: &str) -> Decoded<Policy> {
     if text.is_empty() {
         return Ok(Policy::Never);
     }
@@ -323,7 +320,7 @@ pub(crate) fn policy(text: &str) -> Decoded<Policy> {
 
 /// Returns `number` if it lies within `bounds`, and otherwise an error that names the field and the
 /// bounds.
-pub(crate) fn number<N: PartialOrd + Display>(
+pub fn number<N: PartialOrd + Display>(
     field: &'static str,
     number: N,
     bounds: RangeInclusive<N>,
@@ -373,7 +370,7 @@ impl Change {
 }
 
 /// Decodes a request's optional ID and reason. Both are empty if the message is missing.
-pub(crate) fn change(change: Option<v1::Change>) -> Decoded<Change> {
+pub fn change(change: Option<v1::Change>) -> Decoded<Change> {
     let change = change.unwrap_or_default();
     Ok(Change {
         request_id: name("change.request_id", &change.request_id, RequestId::new)?,
@@ -383,7 +380,7 @@ pub(crate) fn change(change: Option<v1::Change>) -> Decoded<Change> {
 
 /// Parses a claim name of the form "cluster/namespace/pod". Instead of a pod, the last part can
 /// name a template's slot ("web#2") or a key ("key=vip").
-pub(crate) fn claim_name(field: &'static str, text: &str) -> Decoded<ClaimName> {
+pub fn claim_name(field: &'static str, text: &str) -> Decoded<ClaimName> {
     let parts: Vec<&str> = text.split('/').collect();
     let [cluster, namespace, identity] = parts[..] else {
         return Err(invalid(
@@ -403,7 +400,7 @@ pub(crate) fn claim_name(field: &'static str, text: &str) -> Decoded<ClaimName> 
 
 /// Builds the name of a pod's claim from its cluster, namespace and pod name. Only the cluster may
 /// be empty, which means the default cluster.
-pub(crate) fn claim_name_of(field: &'static str, parts: [&str; 3]) -> Decoded<ClaimName> {
+pub fn claim_name_of(field: &'static str, parts: [&str; 3]) -> Decoded<ClaimName> {
     let [cluster, namespace, pod] = parts;
     if pod.is_empty() || namespace.is_empty() {
         return Err(invalid(field, "a claim needs a namespace and a pod name"));
@@ -416,7 +413,7 @@ pub(crate) fn claim_name_of(field: &'static str, parts: [&str; 3]) -> Decoded<Cl
 }
 
 /// Parses a claim template's name of the form "cluster/namespace/name".
-pub(crate) fn claim_template_name(field: &'static str, text: &str) -> Decoded<ClaimTemplateName> {
+pub fn claim_template_name(field: &'static str, text: &str) -> Decoded<ClaimTemplateName> {
     let parts: Vec<&str> = text.split('/').collect();
     let [cluster, namespace, template] = parts[..] else {
         return Err(invalid(
@@ -435,7 +432,7 @@ pub(crate) fn claim_template_name(field: &'static str, text: &str) -> Decoded<Cl
 }
 
 /// Validates a requested page size. The value 0 selects the default size.
-pub(crate) fn page_size(said: u32) -> Decoded<usize> {
+pub fn page_size(said: u32) -> Decoded<usize> {
     match said {
         0 => Ok(limits::PAGE_SIZE),
         said => number("page_size", said as usize, 1..=limits::PAGE_SIZE_MAX),
@@ -444,7 +441,7 @@ pub(crate) fn page_size(said: u32) -> Decoded<usize> {
 
 /// Parses the page token of a list that is sorted by number. The token is the last number of the
 /// previous page. An empty token gives 0, which starts at the beginning.
-pub(crate) fn page_number(token: &str) -> Decoded<u64> {
+pub fn page_number(token: &str) -> Decoded<u64> {
     match token {
         "" => Ok(0),
         _ => token.parse().map_err(|_| {
@@ -458,7 +455,7 @@ pub(crate) fn page_number(token: &str) -> Decoded<u64> {
 
 /// Validates a time in milliseconds since the Unix epoch. Returns `None` for 0, which means that it
 /// is not set.
-pub(crate) fn moment(field: &'static str, wall_ms: u64) -> Decoded<Option<u64>> {
+pub fn moment(field: &'static str, wall_ms: u64) -> Decoded<Option<u64>> {
     match wall_ms {
         0 => Ok(None),
         _ if wall_ms > limits::WALL_MS_MAX => Err(invalid(

@@ -5,7 +5,7 @@ use berth_proto::v1;
 use std::net::IpAddr;
 
 /// Converts an attachment key, which identifies an allocation, to its API message.
-pub(crate) fn attachment(key: &AttachmentKey) -> v1::AttachmentKey {
+pub fn attachment(key: &AttachmentKey) -> v1::AttachmentKey {
     v1::AttachmentKey {
         cluster: key.cluster.to_string(),
         network: key.network.to_string(),
@@ -23,12 +23,12 @@ pub(crate) fn told(addresses: &[IpAddr]) -> impl Iterator<Item = &IpAddr> {
 
 /// Formats an allocation's addresses as strings, skipping IPv4-mapped IPv6 addresses as [`told`]
 /// does.
-pub(crate) fn addresses(addresses: &[IpAddr]) -> Vec<String> {
+pub fn addresses(addresses: &[IpAddr]) -> Vec<String> {
     told(addresses).map(ToString::to_string).collect()
 }
 
 /// Converts a pod's namespace, name and UID to their API message.
-pub(crate) fn pod(pod: &PodIdentity) -> v1::PodIdentity {
+pub fn pod(pod: &PodIdentity) -> v1::PodIdentity {
     v1::PodIdentity {
         namespace: pod.namespace.to_string(),
         name: pod.name.to_string(),

@@ -5,7 +5,6 @@
 //! allocation itself. The nodes' watches of the network and of Services are also handled here. All
 //! other calls are passed to tonic.
 
-use super::admin::{ANSWER_FLOWS, EXPORT_FLOWS};
 use super::authorisation::{self, Row};
 use super::limits::MESSAGE_BYTES_MAX;
 use super::network::{self, Closing, WATCH, WATCH_SERVICES};
@@ -13,6 +12,7 @@ use super::network_policy::{REPORT_POLICIES, WATCH_POLICIES};
 use super::position::PositionCheck;
 use super::principal::Caller;
 use super::protocol::{self, CallProtocol};
+use super::{ANSWER_FLOWS, EXPORT_FLOWS};
 use super::{AllocatorService, Calls, Queries, trace};
 use berth_client::http2::{CONTENT_TYPE, Incoming, encode, read_message};
 use berth_proto::v1::RefusalCode;

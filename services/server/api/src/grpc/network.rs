@@ -35,7 +35,7 @@ pub struct Closing(pub watch::Receiver<()>);
 
 impl Closing {
     /// Takes the signal out of the extensions of a watch request that tonic handles.
-    pub(super) fn of<T>(request: &mut tonic::Request<T>) -> Result<Self, tonic::Status> {
+    pub fn of<T>(request: &mut tonic::Request<T>) -> Result<Self, tonic::Status> {
         let closing = request.extensions_mut().remove();
         closing.ok_or_else(|| {
             tonic::Status::unimplemented("nodes can watch only over gRPC, not through the HTTP API")
@@ -44,7 +44,7 @@ impl Closing {
 
     /// Waits until the connection is about to close, and returns the error with which the stream
     /// should end.
-    pub(super) async fn closed(&mut self) -> Failure {
+    pub async fn closed(&mut self) -> Failure {
         drop(self.0.changed().await);
         Failure::Unavailable {
             reason: "the server is closing this connection; reconnect and restart the watch".into(),

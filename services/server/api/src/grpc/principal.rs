@@ -131,7 +131,7 @@ impl Caller {
 
     /// Parses a caller from a name whose last two slash-separated parts are a role and a name, such
     /// as "node/worker-1".
-    pub(crate) fn from_name(text: &str) -> Result<Self, Error> {
+    pub fn from_name(text: &str) -> Result<Self, Error> {
         let unknown = || Error::Unknown(text.into());
         let (rest, name) = text.rsplit_once('/').ok_or_else(unknown)?;
         let role = match rest.rsplit('/').next() {

@@ -8,7 +8,7 @@ mod admin;
 mod promotion;
 
 use admin::UnderWay;
-pub(crate) use admin::{Audit, MemberList};
+pub use admin::{Audit, MemberList};
 
 use super::{Registry, VitalsTable};
 use berth_domain::command::{Command, RegisterMember, Vote};
@@ -175,7 +175,7 @@ impl Membership {
     }
 
     /// Returns a member's latest health data, or `None` if this replica has received none recently.
-    pub(crate) fn vitals(&self, status: &Status, member: MemberId) -> Option<super::Vitals> {
+    pub fn vitals(&self, status: &Status, member: MemberId) -> Option<super::Vitals> {
         match status.member == member.0 {
             true => Some(self.vitals_table.own()),
             false => self.vitals_table.of(member),

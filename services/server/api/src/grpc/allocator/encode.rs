@@ -105,7 +105,7 @@ fn on_the_wire(carrier: &Carrier) -> v1::Carrier {
 
 /// Returns the subnet's configured gateway. In a VPC, the default is the third address from the end
 /// of the subnet.
-pub(in crate::grpc) fn gateway(subnet: Option<Subnet>, kind: NetworkKind) -> Option<IpAddr> {
+pub fn gateway(subnet: Option<Subnet>, kind: NetworkKind) -> Option<IpAddr> {
     let subnet = subnet?;
     match (subnet.gateway, kind) {
         (Some(gateway), _) => Some(gateway),

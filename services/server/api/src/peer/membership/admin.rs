@@ -60,7 +60,7 @@ pub struct MemberList {
 
 impl Membership {
     /// Returns the current members, using a linearizable read. Fails on a follower.
-    pub(crate) async fn roll(&self) -> Result<MemberList, Failure> {
+    pub async fn roll(&self) -> Result<MemberList, Failure> {
         let read = self
             .backend
             .reads
@@ -79,7 +79,7 @@ impl Membership {
     }
 
     /// Returns the members according to this replica's own state, which may be stale.
-    pub(crate) async fn roll_stale(&self) -> Result<MemberList, Failure> {
+    pub async fn roll_stale(&self) -> Result<MemberList, Failure> {
         let read = self.backend.reads.read_stale(|ledger, status| MemberList {
             rows: ledger.members().cloned().collect(),
             status: status.clone(),
@@ -90,7 +90,7 @@ impl Membership {
 
     /// Promotes a learner to a voter. If `replaces` is given, removes that member in the same step.
     /// Also succeeds if the change has already been made.
-    pub(crate) async fn promote(
+    pub async fn promote(
         &self,
         member: &str,
         replaces: Option<&str>,

@@ -1,0 +1,90 @@
+//! Handles the admin calls that list allocations page by page, and that release them.
+
+mod release;
+
+pub(super) use release::release;
+
+use super::view::cursor;
+use super::{AdminService, view};
+use berth_domain::id::{Generation, Namespace, NodeName, PodName, VSwitchName};
+use berth_proto::v1;
+use berthd_api::grpc::decode::{self, optional_name};
+use berthd_api::grpc::principal::Caller;
+use berthd_diagnostics::mismatches::{self, Mismatch};
+use berthd_replica::failure::Failure;
+use std::sync::Arc;
+
+/// The filter for a list of allocations. An allocation must match every field that is set.
+pub(super) struct Filter {
+    pub node: Option<NodeName>,
+    pub vswitch: Option<VSwitchName>,
+    pub namespace: Option<Namespace>,
+    pub pod: Option<PodName>,
+}
+
+/// The maximum number of queries on the raft thread that are used to fill one page. A narrow filter
+/// over many rows may not fill the page by then, and the caller continues with the next page.
+const TURNS_MAX: usize = 32;
+
+pub(super) async fn list(
+    service: &AdminService,
+    _caller: &Caller,
+    request: v1::ListAllocationsRequest,
+) -> Result<v1::ListAllocationsResponse, Failure> {
+    let size = decode::page_size(request.page_size)?;
+    if request.only_with_warnings {
+        let after = Generation(decode::page_number(&request.page_token)?);
+        return questionable(service, (after, size)).await;
+    }
+    let mut next = cursor::read(&request.page_token)?;
+    let filter = Arc::new(Filter {
+        node: optional_name("node", &request.node, NodeName::said)?,
+        vswitch: optional_name("vswitch", &request.vswitch, VSwitchName::new)?,
+        namespace: optional_name("namespace", &request.namespace, Namespace::new)?,
+        pod: optional_name("pod", &request.pod, PodName::new)?,
+    });
+    let mut page = v1::ListAllocationsResponse::default();
+    for _ in 0..TURNS_MAX {
+        let (filter, left) = (Arc::clone(&filter), size - page.allocations.len());
+        let turn = service.look(request.stale, move |ledger| {
+            let found = view::allocations(ledger, &filter, next, left);
+            found.map(|(rows, next)| (rows, next, ledger.revision()))
+        });
+        let (rows, after, revision) = turn.await??;
+        page.allocations.extend(rows);
+        page.revision = revision.0;
+        next = after;
+        if next.is_none() || page.allocations.len() == size {
+            break;
+        }
+    }
+    page.next_page_token = cursor::write(next);
+    Ok(page)
+}
+
+/// Returns one page of the allocations that differ from what their pods request in Kubernetes.
+async fn questionable(
+    service: &AdminService,
+    (after, size): (Generation, usize),
+) -> Result<v1::ListAllocationsResponse, Failure> {
+    let found = mismatches::of(&service.backend, None).await?;
+    let mut left =
+        { found.into_iter() }.filter(|one| one.fails_check() && one.allocation.generation > after);
+    let page: Vec<Mismatch> = left.by_ref().take(size).collect();
+    let more = left.next().is_some();
+    let last = page.last().map(|one| one.allocation.generation);
+    let look = service.look(false, move |ledger| {
+        let shown = page.into_iter().map(|one| v1::Allocation {
+            warnings: one.warnings,
+            ..view::allocation(ledger, &one.allocation)
+        });
+        (shown.collect(), ledger.revision().0)
+    });
+    let (allocations, revision) = look.await?;
+    let next = last.filter(|_| more).map(|last| last.to_string());
+    Ok(v1::ListAllocationsResponse {
+        allocations,
+        next_page_token: next.unwrap_or_default(),
+        revision,
+    })
+}

@@ -1,0 +1,216 @@
+//! Releases addresses on an administrator's confirmation that their sandboxes are gone. This is for
+//! cases in which no automatic proof will arrive.
+
+use super::super::{AdminService, view};
+use berth_domain::Ledger;
+use berth_domain::command::{Command, Proof, Release};
+use berth_domain::id::*;
+use berth_domain::outcome::Refusal;
+use berth_domain::row::Allocation;
+use berth_proto::v1;
+use berthd_api::grpc::decode::{self, Decoded, optional_name};
+use berthd_api::grpc::principal::Caller;
+use berthd_replica::failure::Failure;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// Selects the allocations to release, either by address or by pod.
+enum Wanted {
+    Address(IpAddr),
+    Pod {
+        cluster: Option<ClusterName>,
+        /// The pod's namespace. `None` matches any namespace.
+        namespace: Option<Namespace>,
+        name: PodName,
+    },
+}
+
+/// An allocation to be released, with the name and the open session of its node.
+struct Found {
+    row: Arc<Allocation>,
+    shown: v1::Allocation,
+    node: NodeName,
+    session: Option<SessionEpoch>,
+}
+
+pub(crate) async fn release(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::ReleaseAllocationsRequest,
+) -> Result<v1::ReleaseAllocationsResponse, Failure> {
+    let wanted = Wanted::read(&request)?;
+    let change = decode::change(request.change)?;
+    let (ledger, _) = service.backend.reads.freeze().await?;
+    let found = tokio::task::spawn_blocking(move || wanted.find(&ledger));
+    let found = found.await.map_err(|panic| Failure::Unavailable {
+        reason: panic.to_string(),
+    })?;
+    let found = match found {
+        Ok(found) => found,
+        // No allocation matches. Succeed if an earlier attempt of this request has already released
+        // it.
+        Err(missing) => {
+            let (principal, id) = (&caller.principal, &change.request_id);
+            let before = service
+                .backend
+                .admission
+                .answered_before(principal, id)
+                .await?;
+            let (_, revision) = before.ok_or(missing)?;
+            return Ok(v1::ReleaseAllocationsResponse {
+                allocations: Vec::new(),
+                revision: revision.0,
+            });
+        }
+    };
+    if !request.force {
+        found.iter().try_for_each(|one| one.check(service))?;
+    }
+    let mut answer = v1::ReleaseAllocationsResponse::default();
+    for (number, one) in found.into_iter().enumerate() {
+        let change = decode::Change {
+            request_id: numbered(&change.request_id, number),
+            reason: change.reason.clone(),
+        };
+        let (revision, _) = service.propose(caller, change, one.release()).await?;
+        answer.revision = answer.revision.max(revision.0);
+        answer.allocations.push(one.shown);
+    }
+    Ok(answer)
+}
+
+/// Derives a request ID for each of the commands that one request produces. The first keeps the
+/// request's ID, and later ones get `.1`, `.2` and so on appended.
+fn numbered(id: &RequestId, number: usize) -> RequestId {
+    let own = (number > 0).then(|| RequestId::new(&format!("{id}.{number}")).ok());
+    own.flatten().unwrap_or_else(|| id.clone())
+}
+
+// === impl Wanted ===
+
+impl Wanted {
+    fn read(request: &v1::ReleaseAllocationsRequest) -> Decoded<Self> {
+        match (request.address.as_str(), request.pod.as_str()) {
+            ("", "") => Err(decode::invalid(
+                "pod",
+                "is missing: name a pod or an address",
+            )),
+            ("", pod) => Ok(Self::Pod {
+                cluster: optional_name("cluster", &request.cluster, ClusterName::new)?,
+                namespace: optional_name("namespace", &request.namespace, Namespace::new)?,
+                name: decode::name("pod", pod, PodName::new)?,
+            }),
+            (text, "") => decode::address("address", text).map(Self::Address),
+            _ => Err(decode::invalid(
+                "address",
+                "cannot be combined with a pod; specify only one of them",
+            )),
+        }
+    }
+
+    /// Returns the matching allocations. Fails if there are none, or if they belong to several
+    /// different pods.
+    fn find(&self, ledger: &Ledger) -> Result<Vec<Found>, Refusal> {
+        let rows: Vec<&Arc<Allocation>> = match self {
+            Self::Address(address) => ledger.holder(*address).into_iter().collect(),
+            Self::Pod { .. } => {
+                let nodes = ledger.nodes();
+                let rows = nodes.flat_map(|node| ledger.node_allocations(node.id));
+                rows.filter(|row| self.is_of(row)).collect()
+            }
+        };
+        let (what, name) = match self {
+            Self::Address(address) => ("sandbox with address", address.to_string()),
+            Self::Pod { name, .. } => ("address of pod", name.to_string()),
+        };
+        if rows.is_empty() {
+            return Err(Refusal::NotFound { what, name });
+        }
+        let mut owners: Vec<String> = rows.iter().map(|row| owner(row)).collect();
+        owners.sort();
+        owners.dedup();
+        if owners.len() > 1 {
+            let reason = format!(
+                "matches several pods; specify one of {}",
+                owners.join(" or ")
+            );
+            return Err(decode::invalid("pod", reason));
+        }
+        Ok(rows
+            .into_iter()
+            .filter_map(|row| Found::of(ledger, row))
+            .collect())
+    }
+
+    fn is_of(&self, row: &Allocation) -> bool {
+        let Self::Pod {
+            cluster,
+            namespace,
+            name,
+        } = self
+        else {
+            return false;
+        };
+        row.pod.name == *name
+            && namespace
+                .as_ref()
+                .is_none_or(|known| *known == row.pod.namespace)
+            && cluster
+                .as_ref()
+                .is_none_or(|known| *known == row.key.cluster)
+    }
+}
+
+/// Formats the allocation's pod for an error message, so that the user can enter it to select that
+/// pod.
+fn owner(row: &Allocation) -> String {
+    let (cluster, pod) = (&row.key.cluster, &row.pod);
+    format!("{}/{} (cluster {cluster})", pod.namespace, pod.name)
+}
+
+// === impl Found ===
+
+impl Found {
+    fn of(ledger: &Ledger, row: &Arc<Allocation>) -> Option<Self> {
+        Some(Self {
+            shown: view::allocation(ledger, row),
+            node: ledger.node(row.node)?.name.clone(),
+            session: ledger.open_session(row.node).map(|session| session.epoch),
+            row: Arc::clone(row),
+        })
+    }
+
+    /// Refuses the release if the pod may still be running, because two pods could then end up with
+    /// the same address.
+    fn check(&self, service: &AdminService) -> Result<(), Failure> {
+        let witness = service
+            .backend
+            .sessions
+            .sign_of_life(&self.row, &self.node, self.session);
+        match witness {
+            None => Ok(()),
+            Some(witness) => Err(Failure::Refused(Refusal::InUse {
+                what: "address",
+                name: self.shown.addresses.join(", "),
+                by: format!(
+                    "{witness}; delete the pod, or add --force if you are sure that it is no longer running"
+                ),
+            })),
+        }
+    }
+
+    /// Returns the command that releases this allocation. It names the generation, so that it
+    /// cannot release a later allocation of the same attachment.
+    fn release(&self) -> Command {
+        let row = &self.row;
+        Command::Release(Release {
+            key: (*row.key).clone(),
+            node: row.node,
+            boot: row.boot.clone(),
+            invoked_at_ms: row.invoked_at_ms,
+            generation: Some(row.generation),
+            proof: Proof::Admin,
+            pod_gone: false,
+        })
+    }
+}

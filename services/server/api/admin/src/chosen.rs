@@ -1,0 +1,130 @@
+//! Chooses addresses for commands that specify a range rather than single addresses, or that need
+//! many addresses at once.
+
+use super::AdminService;
+use berth_domain::Ledger;
+use berth_domain::address::{AddressRange, merge};
+use berth_domain::choose::complete_sets;
+use berth_domain::command::Command;
+use berth_domain::outcome::Refusal;
+use berth_domain::row::VSwitch;
+use berthd_api::grpc::decode;
+use berthd_api::grpc::principal::Caller;
+use berthd_leader::Requester;
+use berthd_replica::failure::Failure;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// How many times addresses are chosen for a command if concurrent requests keep taking them first.
+/// After that, the caller gets an error that names the address's user.
+const TRIES: u32 = 3;
+
+/// The addresses that a request allows the server to choose from.
+#[derive(Clone, Debug)]
+pub(super) struct Named {
+    /// The requested address ranges. If this is empty, the server may choose any address.
+    pub ranges: Vec<AddressRange>,
+    /// Addresses that are in their cooling period (the delay before reuse), but may be chosen
+    /// anyway because the same claim or template used them last.
+    pub own_cooling: BTreeSet<IpAddr>,
+}
+
+// === impl AdminService ===
+
+impl AdminService {
+    pub(super) async fn named_by(
+        &self,
+        requester: Requester,
+        ranges: Vec<AddressRange>,
+    ) -> Result<Named, Failure> {
+        let own_cooling = self
+            .backend
+            .admission
+            .own_cooling(&requester, &ranges)
+            .await?;
+        Ok(Named {
+            ranges,
+            own_cooling,
+        })
+    }
+
+    /// Proposes the command that `choose` builds from the current ledger. If a concurrent request
+    /// takes one of its addresses first, chooses again, up to `TRIES` times.
+    pub(super) async fn propose_chosen(
+        &self,
+        caller: &Caller,
+        change: decode::Change,
+        choose: impl Fn(&Ledger) -> Result<Command, Refusal> + Send + Sync + 'static,
+    ) -> Result<(), Failure> {
+        let choose = Arc::new(choose);
+        for tried in 1.. {
+            let look = Arc::clone(&choose);
+            let command = self
+                .backend
+                .reads
+                .read(move |ledger| look(ledger))
+                .await??;
+            let proposal = change.clone().proposal(caller, command);
+            match self.backend.admission.propose(proposal).await?.result {
+                Ok(_) => break,
+                Err(Refusal::Taken { .. } | Refusal::AddressInUse { .. }) if tried < TRIES => {}
+                Err(refusal) => return Err(refusal.into()),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the address ranges from the CNI configurations for which this vSwitch was created
+/// automatically. An empty result means no limit. Addresses outside these ranges may belong to
+/// other hosts on the LAN.
+pub(super) fn defined_ranges(vswitch: &VSwitch) -> Vec<AddressRange> {
+    let networks = vswitch.networks().iter().filter(|_| vswitch.is_managed());
+    merge(networks.flat_map(|one| one.ranges.clone()).collect())
+}
+
+/// Chooses the addresses for one claim, one for each IP family of the vSwitch.
+pub(super) fn set(
+    ledger: &Ledger,
+    vswitch: &VSwitch,
+    field: &'static str,
+    named: &Named,
+) -> Result<Vec<IpAddr>, Refusal> {
+    sets(ledger, vswitch, field, named, vec![Vec::new()])
+}
+
+/// Completes each set in `partial` with available addresses, so that it has one for each IP family,
+/// and returns all the addresses. If there are too few, returns an error that states how many are
+/// free.
+pub(super) fn sets(
+    ledger: &Ledger,
+    vswitch: &VSwitch,
+    field: &'static str,
+    named: &Named,
+    partial: Vec<Vec<IpAddr>>,
+) -> Result<Vec<IpAddr>, Refusal> {
+    let defined = defined_ranges(vswitch);
+    let ranges = if named.ranges.is_empty() {
+        &defined
+    } else {
+        &named.ranges
+    };
+    let count = partial.len();
+    complete_sets(ledger, vswitch, ranges, &named.own_cooling, partial).map_err(|short| {
+        let (name, found) = (&vswitch.name, short.found);
+        let reason = match short.why {
+            Some(why) => format!("not enough of the requested addresses are free ({count} needed, {found} free): {why}"),
+            None if !ranges.is_empty() => {
+                format!("not enough of the requested addresses are free ({count} needed, {found} free); specify more or other addresses")
+            }
+            None => {
+                let counts = ledger.counts(vswitch.id);
+                let counts = counts.map_or_else(String::new, |counts| counts.summary());
+                format!("not enough free addresses in vSwitch {name}: {count} needed, {found} free ({counts}); \
+                         release some, or use another vSwitch")
+            }
+        };
+        decode::invalid(field, reason)
+    })
+}

@@ -1,0 +1,438 @@
+//! Handles the admin calls that create, delete, release, show and list claims.
+
+mod change;
+pub(super) mod egress;
+mod orphans;
+
+pub(super) use change::{extend, relocate, transfer};
+
+use super::chosen::Named;
+use super::pool::{self, groups};
+use super::{AdminService, chosen, give_way, pod_networking, view};
+use berth_domain::Ledger;
+use berth_domain::address::AddressRange;
+use berth_domain::apply::taken_over;
+use berth_domain::command::{
+    Command, CreateClaim, DeleteClaim, FenceChange, Proof, Release, SetFence,
+};
+use berth_domain::id::{
+    ClaimId, ClaimIdentity, ClaimKey, ClaimName, Namespace, VSwitchId, VSwitchName,
+};
+use berth_domain::outcome::{Outcome, Refusal};
+use berth_domain::row::Allocation;
+use berth_domain::row::{ClaimState, VSwitch};
+use berth_domain::version::OWNERS;
+use berth_proto::v1;
+use berthd_allocator::holder::Judge;
+use berthd_allocator::out_of_range;
+use berthd_api::grpc::decode::Change;
+use berthd_api::grpc::decode::{self, name};
+use berthd_api::grpc::principal::Caller;
+use berthd_leader::Requester;
+use berthd_replica::failure::Failure;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// How many times an address is chosen again for a new claim, when claims that are created
+/// concurrently keep taking the chosen one.
+const OVERTAKEN_MAX: u32 = 32;
+
+pub(super) async fn create(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::CreateClaimRequest,
+) -> Result<v1::Claim, Failure> {
+    let change = decode::change(request.change.clone())?;
+    let claim = named(&request)?;
+    let ranges = decode::ranges("addresses", &request.addresses)?;
+    let policy = decode::policy(&request.policy)?;
+    let security_groups = groups(&request.security_groups)?;
+    let vswitches = vswitches(&request)?;
+    pod_networking::check_claim(service, &claim).await?;
+    let repeated = earlier(service, (caller, &change)).await?;
+    if request.declared_wall_ms != 0 && repeated.is_none() {
+        let declared = give_way::Declaration {
+            name: claim.clone(),
+            vswitches: vswitches.clone(),
+            ranges: ranges.clone(),
+            created_wall_ms: request.declared_wall_ms,
+        };
+        give_way::to_declared(service, caller, &change, declared).await?;
+    }
+    let ranges = repeated.unwrap_or(ranges);
+    // A running pod can keep its address for the new claim, unless the claim has security groups.
+    // Those may require a new ENI.
+    let running = claim.clone();
+    let running = security_groups.is_empty().then_some(running);
+    let make = |(vswitch, addresses)| {
+        Command::CreateClaim(CreateClaim {
+            name: claim.clone(),
+            vswitch,
+            addresses,
+            policy,
+            security_groups: security_groups.clone(),
+        })
+    };
+    let named = service
+        .named_by(Requester::Claim(claim.clone()), ranges)
+        .await?;
+    propose_somewhere(service, caller, change, running, vswitches, &named, make).await?;
+    let made = find(service, claim, false).await;
+    made.map_err(Failure::after_it_was_done)
+}
+
+/// Creates the claim in the first of `vswitches` that has a suitable address. Retries with another
+/// address or vSwitch if a concurrent request takes the chosen address first.
+async fn propose_somewhere(
+    service: &AdminService,
+    caller: &Caller,
+    change: decode::Change,
+    running: Option<ClaimName>,
+    mut vswitches: Vec<VSwitchName>,
+    named: &Named,
+    make: impl Fn((VSwitchId, Vec<IpAddr>)) -> Command,
+) -> Result<(), Failure> {
+    let ranges = &named.ranges;
+    let mut overtaken = 0;
+    loop {
+        let names = vswitches.clone();
+        let wanted = named.clone();
+        let running = running.clone();
+        let look = move |ledger: &Ledger| match running {
+            Some(claim)
+                if let Some(kept) = of_running(ledger, &claim, (&names, &wanted.ranges)) =>
+            {
+                kept
+            }
+            _ => place_with_addresses(ledger, &names, &wanted),
+        };
+        let (vswitch, addresses) = service.backend.reads.read(look).await??;
+        out_of_range::check("addresses", &addresses, [&vswitch].into_iter())?;
+        let is_chosen = { addresses.iter() }.any(|at| !is_named(ranges, *at));
+        let command = make((vswitch.id, addresses));
+        match service.propose(caller, change.clone(), command).await {
+            Err(failure)
+                if vswitches.len() > 1 && leaves_a_choice(ranges) && has_none_left(&failure) =>
+            {
+                vswitches.retain(|name| *name != vswitch.name);
+            }
+            // A concurrent request has taken the address that was chosen here, so choose again. One
+            // of the competing requests succeeds each time.
+            Err(Failure::Refused(Refusal::Taken { .. } | Refusal::AddressInUse { .. }))
+                if is_chosen && overtaken < OVERTAKEN_MAX =>
+            {
+                overtaken += 1;
+            }
+            done => return done.map(drop),
+        }
+    }
+}
+
+fn is_named(ranges: &[AddressRange], address: IpAddr) -> bool {
+    { ranges.iter() }.any(|range| range.first == address && range.last == address)
+}
+
+/// Returns true if the server has to choose an address, because the request names none or names a
+/// range of several.
+fn leaves_a_choice(ranges: &[AddressRange]) -> bool {
+    ranges.is_empty() || ranges.iter().any(|range| range.first != range.last)
+}
+
+/// Returns true if the failure means that this vSwitch has no suitable address, so that another
+/// vSwitch is worth trying.
+fn has_none_left(failure: &Failure) -> bool {
+    matches!(
+        failure,
+        Failure::Exhausted { .. }
+            | Failure::Cooling { .. }
+            | Failure::Refused(Refusal::Taken { .. } | Refusal::AddressInUse { .. })
+    )
+}
+
+/// Builds the name of the claim that the request describes. A claim is for a pod, for one interface
+/// of a pod, or for a key.
+fn named(request: &v1::CreateClaimRequest) -> decode::Decoded<ClaimName> {
+    let v1::CreateClaimRequest {
+        cluster,
+        namespace,
+        pod,
+        key,
+        ..
+    } = request;
+    let cluster = decode::cluster_or_default(cluster);
+    match (pod.as_str(), key.as_str()) {
+        (pod, "") if pod.contains(['@', '=']) => {
+            decode::claim_name("pod", &format!("{cluster}/{namespace}/{pod}"))
+        }
+        (_, "") => decode::claim_name_of("pod", [cluster, namespace, pod]),
+        ("", key) => {
+            let key = name("key", key, ClaimKey::new)?;
+            let identity = ClaimIdentity::Key(key);
+            decode::claim_name("key", &format!("{cluster}/{namespace}/{identity}"))
+        }
+        _ => Err(decode::invalid(
+            "key",
+            "cannot be combined with a pod; a claim is for either a pod or a key",
+        )),
+    }
+}
+
+fn vswitches(request: &v1::CreateClaimRequest) -> decode::Decoded<Vec<VSwitchName>> {
+    let others = pool::names("other_vswitches", &request.other_vswitches)?;
+    let first = name("vswitch", &request.vswitch, VSwitchName::new)?;
+    Ok(std::iter::once(first).chain(others).collect())
+}
+
+/// If this request is a retry, returns the addresses that its first attempt got.
+async fn earlier(
+    service: &AdminService,
+    (caller, change): (&Caller, &decode::Change),
+) -> Result<Option<Vec<AddressRange>>, Failure> {
+    let before = service
+        .backend
+        .admission
+        .answered_before(&caller.principal, &change.request_id);
+    let Some((Outcome::Claim { addresses, .. }, _)) = before.await? else {
+        return Ok(None);
+    };
+    let single = |address: IpAddr| AddressRange {
+        first: address,
+        last: address,
+    };
+    Ok(Some(addresses.into_iter().map(single).collect()))
+}
+
+/// If the claim's pod is already running and its addresses match the requested vSwitches and
+/// ranges, returns those addresses so that the pod keeps them.
+fn of_running(
+    ledger: &Ledger,
+    claim: &ClaimName,
+    (names, ranges): (&[VSwitchName], &[AddressRange]),
+) -> Option<Placed> {
+    let row = taken_over(ledger, claim)?;
+    let vswitch = ledger.vswitch(row.vswitch).cloned()?;
+    let is_in = |range: &AddressRange| { row.addresses.iter() }.any(|at| range.contains(*at));
+    let is_meant = names.contains(&vswitch.name) && ranges.iter().all(is_in);
+    is_meant.then(|| Ok((vswitch, row.addresses.clone())))
+}
+
+/// The vSwitch and the addresses chosen for a claim, or the reason why none could be chosen.
+type Placed = Result<(Arc<VSwitch>, Vec<IpAddr>), Refusal>;
+
+/// Chooses the vSwitch and the addresses for a new claim. Addresses that the request names are used
+/// as they are, and one is chosen for any other IP family. If the request names none, the list is
+/// usually empty, and the vSwitch's allocator chooses later.
+fn place_with_addresses(ledger: &Ledger, names: &[VSwitchName], named: &Named) -> Placed {
+    let ranges = &named.ranges;
+    let vswitch = place(ledger, names, named)?;
+    let is_whole = !leaves_a_choice(ranges) && ranges.len() >= vswitch.families().count();
+    let addresses =
+        match is_whole || ranges.is_empty() && chosen::defined_ranges(&vswitch).is_empty() {
+            true => {
+                let single = ranges.iter().map(|range| range.first.to_string());
+                decode::addresses("addresses", &single.collect::<Vec<_>>())?
+            }
+            false => chosen::set(ledger, &vswitch, "addresses", named)?,
+        };
+    Ok((vswitch, addresses))
+}
+
+/// Returns the first of the named vSwitches that has the requested addresses available. If none
+/// has, returns the one that will give the most useful error: the first that contains a requested
+/// address, or else the first of all.
+fn place(ledger: &Ledger, names: &[VSwitchName], named: &Named) -> Result<Arc<VSwitch>, Refusal> {
+    let ids = pool::ids(ledger, names)?;
+    let rows = || ids.iter().filter_map(|id| ledger.vswitch(*id));
+    let has = |row: &&Arc<VSwitch>| {
+        ids.len() == 1 || chosen::set(ledger, row, "addresses", named).is_ok()
+    };
+    let is_theirs =
+        |row: &&Arc<VSwitch>| named.ranges.iter().any(|range| row.contains(range.first));
+    let found = rows().find(has).or_else(|| rows().find(is_theirs));
+    let found = found.or_else(|| rows().next()).cloned();
+    found.ok_or_else(|| decode::invalid("vswitch", "is missing"))
+}
+
+pub(super) async fn delete(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::DeleteClaimRequest,
+) -> Result<v1::DeleteResponse, Failure> {
+    let change = decode::change(request.change)?;
+    let claim = decode::claim_name("name", &request.name)?;
+    if request.claim_id != 0 {
+        return give_way::once_unused(service, caller, change, &claim, ClaimId(request.claim_id))
+            .await;
+    }
+    if !request.override_holder
+        && let Some(ended) = give_way::to_deleted_claim(service, caller, &change, &claim).await?
+    {
+        return Ok(ended);
+    }
+    let missing = missing(&claim);
+    let name = claim.clone();
+    let claim = service
+        .backend
+        .reads
+        .read(move |ledger| view::claim_id(ledger, &claim))
+        .await?;
+    let Some(claim) = claim else {
+        return service.ended_before(caller, &change, missing).await;
+    };
+    let command = Command::DeleteClaim(DeleteClaim {
+        claim,
+        override_holder: request.override_holder,
+        policy_fired: false,
+    });
+    let answer = service.propose_end(caller, change, command).await?;
+    if name.is_egress() {
+        egress::wait_for_end(service, &name).await?;
+    }
+    Ok(answer)
+}
+
+/// Releases a claim's address from its current pod, on an administrator's confirmation that this
+/// pod is gone. The command names the allocation's generation, so that it cannot release a later
+/// pod's allocation.
+pub(super) async fn release(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::ReleaseClaimRequest,
+) -> Result<v1::Claim, Failure> {
+    let change = decode::change(request.change)?;
+    let name = decode::claim_name("name", &request.name)?;
+    if !request.confirmed_gone {
+        let reason = "is required: confirm with --confirmed-gone that the old pod has stopped, or two pods could end up with the same address";
+        return Err(decode::invalid("confirmed_gone", reason).into());
+    }
+    let (missing, wanted) = (missing(&name), name.clone());
+    let holder = service.backend.reads.read(move |ledger| {
+        let claim = ledger.claim_named(&wanted)?;
+        let holder = match &claim.state {
+            ClaimState::Bound { key, .. } => ledger.allocation(key).cloned(),
+            ClaimState::Held { .. } => None,
+        };
+        Some(holder)
+    });
+    // If no pod has the address, there is nothing to do. An earlier attempt of this request may
+    // have released it.
+    if let Some(holder) = holder.await?.ok_or(missing)? {
+        fence_if_silent(service, caller, &change, &holder).await?;
+        let command = Command::Release(Release {
+            key: (*holder.key).clone(),
+            node: holder.node,
+            boot: holder.boot.clone(),
+            invoked_at_ms: holder.invoked_at_ms,
+            generation: Some(holder.generation),
+            proof: Proof::Admin,
+            pod_gone: false,
+        });
+        service.propose(caller, change, command).await?;
+    }
+    let left = find(service, name, false).await;
+    left.map_err(Failure::after_it_was_done)
+}
+
+/// Records a fence for the pod that holds the address, if its node's agent has stopped renewing its
+/// session. The agent then blocks the pod when it comes back. Until then, the fence lets
+/// `berthctl check` report the machine if it still responds.
+async fn fence_if_silent(
+    service: &AdminService,
+    caller: &Caller,
+    change: &Change,
+    holder: &Allocation,
+) -> Result<(), Failure> {
+    let backend = service.backend.clone();
+    let node = holder.node;
+    let is_silent = service.backend.reads.read(move |ledger| {
+        ledger.version() >= OWNERS
+            && !ledger.is_recovering()
+            && backend.sessions.is_agent_silent(ledger, node)
+    });
+    if !is_silent.await? {
+        return Ok(());
+    }
+    let fence = Command::SetFence(SetFence {
+        node,
+        change: FenceChange::Add {
+            key: (*holder.key).clone(),
+            generation: holder.generation,
+            by_overlay: false,
+        },
+    });
+    service
+        .propose(caller, change.for_earlier_step(), fence)
+        .await?;
+    Ok(())
+}
+
+pub(super) async fn get(
+    service: &AdminService,
+    _caller: &Caller,
+    request: v1::GetClaimRequest,
+) -> Result<v1::Claim, Failure> {
+    find(
+        service,
+        decode::claim_name("name", &request.name)?,
+        request.stale,
+    )
+    .await
+}
+
+pub(super) async fn list(
+    service: &AdminService,
+    _caller: &Caller,
+    request: v1::ListClaimsRequest,
+) -> Result<v1::ListClaimsResponse, Failure> {
+    let size = decode::page_size(request.page_size)?;
+    let after = decode::page_number(&request.page_token)?;
+    let namespace = decode::optional_name("namespace", &request.namespace, Namespace::new)?;
+    if request.orphaned {
+        return orphans::list(service, namespace, after, size).await;
+    }
+    let page = service.look(request.stale, move |ledger| {
+        let asked = (namespace.as_ref(), request.ending_within_ms);
+        let (claims, next_page_token, revision) = view::claims(ledger, asked, after, size);
+        v1::ListClaimsResponse {
+            claims,
+            next_page_token,
+            revision,
+            cluster_version: ledger.version().0,
+        }
+    });
+    page.await
+}
+
+async fn find(service: &AdminService, claim: ClaimName, stale: bool) -> Result<v1::Claim, Failure> {
+    let missing = missing(&claim);
+    let status = egress::status(service, &claim).await?;
+    let backend = service.backend.clone();
+    let found = service.look(stale, move |ledger| {
+        let mut shown = view::claim_named(ledger, &claim)?;
+        let judge = Judge::new(ledger, backend.reads.facts(), &backend.sessions.sessions);
+        shown.failover = judge.failover(ledger, &claim);
+        if let Some(obstacle) = judge.obstacle(&claim) {
+            shown.awaits = format!("{}. {obstacle}", shown.awaits);
+        }
+        Some((shown, view::session_of(ledger, &claim)))
+    });
+    let (mut shown, session) = found.await?.ok_or(Failure::Refused(missing))?;
+    if let Some(egress) = &mut shown.egress {
+        egress::add_status(egress, status);
+    }
+    let left = session.and_then(|epoch| service.backend.sessions.time_left(epoch));
+    // Show when the session expires only if more than half of its lifetime has passed without a
+    // renewal. An agent that renewed recently will do so again.
+    if let Some(left) = left.filter(|left| left.heard_ms_ago > left.expires_in_ms) {
+        shown.awaits_ms = Some(left.expires_in_ms);
+    }
+    Ok(shown)
+}
+
+pub(super) fn missing(claim: &ClaimName) -> Refusal {
+    let name = claim.to_string();
+    Refusal::NotFound {
+        what: "claim",
+        name,
+    }
+}

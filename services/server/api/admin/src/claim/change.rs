@@ -1,0 +1,104 @@
+//! Handles the admin calls that extend, transfer or move an existing claim.
+
+use super::super::{AdminService, chosen, pod_networking, view};
+use super::{find, missing};
+use berth_domain::command::{Command, ExtendClaim, MoveClaim, TransferClaim};
+use berth_domain::id::{ClaimId, ClaimName, VSwitchName};
+use berth_domain::outcome::Refusal;
+use berth_proto::v1;
+use berthd_api::grpc::decode::{self, name};
+use berthd_api::grpc::principal::Caller;
+use berthd_leader::Requester;
+use berthd_replica::failure::Failure;
+
+pub(crate) async fn extend(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::ExtendClaimRequest,
+) -> Result<v1::Claim, Failure> {
+    let change = decode::change(request.change)?;
+    let claim = decode::claim_name("name", &request.name)?;
+    let policy = match request.policy.as_str() {
+        "" => None,
+        text => Some(decode::policy(text)?),
+    };
+    if policy.is_none() && request.for_ms == 0 {
+        let reason = "is missing: specify how long to extend the claim (--for), or a new release policy (--policy)";
+        return Err(decode::invalid("for_ms", reason).into());
+    }
+    let command = Command::ExtendClaim(ExtendClaim {
+        claim: id_of(service, &claim).await?,
+        policy,
+        for_ms: (request.for_ms > 0).then_some(request.for_ms),
+    });
+    service.propose(caller, change, command).await?;
+    after(service, claim).await
+}
+
+pub(crate) async fn transfer(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::TransferClaimRequest,
+) -> Result<v1::Claim, Failure> {
+    let change = decode::change(request.change)?;
+    let claim = decode::claim_name("name", &request.name)?;
+    let to = decode::claim_name("to", &request.to)?;
+    pod_networking::check_claim(service, &to).await?;
+    let id = match id_of(service, &claim).await {
+        Ok(id) => id,
+        // The claim does not exist, so an earlier attempt of this request may already have
+        // transferred it. Use its new name, so that the ledger can recognise the retry.
+        Err(missing) => id_of(service, &to).await.map_err(|_| missing)?,
+    };
+    let command = Command::TransferClaim(TransferClaim {
+        claim: id,
+        to: to.clone(),
+        override_holder: request.override_holder,
+    });
+    service.propose(caller, change, command).await?;
+    after(service, to).await
+}
+
+/// Moves a claim to another vSwitch, where it gets a new address.
+pub(crate) async fn relocate(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::MoveClaimRequest,
+) -> Result<v1::Claim, Failure> {
+    let change = decode::change(request.change)?;
+    let claim = decode::claim_name("name", &request.name)?;
+    let vswitch = name("vswitch", &request.vswitch, VSwitchName::new)?;
+    let ranges = decode::ranges("addresses", &request.addresses)?;
+    let id = id_of(service, &claim).await?;
+    let named = service
+        .named_by(Requester::Claim(claim.clone()), ranges)
+        .await?;
+    let choose = move |ledger: &berth_domain::Ledger| {
+        let row = ledger.vswitch_named(&vswitch);
+        let row = row.ok_or_else(|| Refusal::NotFound {
+            what: "vSwitch",
+            name: vswitch.to_string(),
+        })?;
+        Ok(Command::MoveClaim(MoveClaim {
+            claim: id,
+            vswitch: row.id,
+            addresses: chosen::set(ledger, row, "addresses", &named)?,
+        }))
+    };
+    service.propose_chosen(caller, change, choose).await?;
+    after(service, claim).await
+}
+
+async fn id_of(service: &AdminService, claim: &ClaimName) -> Result<ClaimId, Failure> {
+    let (missing, claim) = (missing(claim), claim.clone());
+    let look = service
+        .backend
+        .reads
+        .read(move |ledger| view::claim_id(ledger, &claim));
+    look.await?.ok_or(Failure::Refused(missing))
+}
+
+async fn after(service: &AdminService, claim: ClaimName) -> Result<v1::Claim, Failure> {
+    let changed = find(service, claim, false).await;
+    changed.map_err(Failure::after_it_was_done)
+}

@@ -1,0 +1,176 @@
+//! Handles the admin calls for egress claims, which give selected pods a shared source address. It
+//! sets their spec, and adds the status that only the leader has.
+
+use super::super::vswitch::outside::destination;
+use super::super::{AdminService, view};
+use super::{create, find, missing};
+use berth_domain::Ledger;
+use berth_domain::apply::check_egress_spec;
+use berth_domain::command::{Command, EgressChange, SetEgress};
+use berth_domain::id::ClaimName;
+use berth_domain::outcome::Refusal;
+use berth_domain::row::{EgressSpec, LabelSelector, PORTS_PER_NODE};
+use berth_proto::v1;
+use berthd_api::grpc::decode::{self, Decoded, invalid};
+use berthd_api::grpc::principal::Caller;
+use berthd_leader::egress::ClaimStatus;
+use berthd_replica::failure::Failure;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The maximum number of selected pods listed in an egress claim's status. It is documented in
+/// egress.proto.
+const PODS_MAX: usize = 1_000;
+/// How long a deletion waits for the egress claim to be removed. The leader needs a planning round
+/// for that.
+const ENDS_WITHIN: Duration = Duration::from_secs(5);
+/// How often to check whether a deleted egress claim has been removed.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+pub(crate) async fn set(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::SetEgressClaimRequest,
+) -> Result<v1::Claim, Failure> {
+    let change = decode::change(request.change.clone())?;
+    let name = decode::claim_name("name", &request.name)?;
+    if !name.is_egress() {
+        return Err(invalid(
+            "name",
+            "must be that of an egress claim, such as default/shop/egress=partner",
+        )
+        .into());
+    }
+    let spec = spec(&request.spec.clone().unwrap_or_default())?;
+    let id_of = || {
+        let name = name.clone();
+        service
+            .backend
+            .reads
+            .read(move |ledger| view::claim_id(ledger, &name))
+    };
+    if id_of().await?.is_none() {
+        service.backend.reads.read(check_overlay).await??;
+        create(service, caller, creation(&name, request)).await?;
+    }
+    let command = Command::SetEgress(SetEgress {
+        claim: id_of().await?.ok_or_else(|| missing(&name))?,
+        change: EgressChange::Configure(spec),
+    });
+    service.propose(caller, change, command).await?;
+    let changed = find(service, name, false).await;
+    changed.map_err(Failure::after_it_was_done)
+}
+
+fn spec(said: &v1::EgressSpec) -> Decoded<EgressSpec> {
+    let selector = LabelSelector::parse(&said.pod_selector);
+    let destinations =
+        decode::items(&said.destinations).map(|text| destination("destinations", text));
+    let mut spec = EgressSpec {
+        selector: selector.map_err(|why| invalid("pod_selector", why))?,
+        destinations: destinations.collect::<Decoded<_>>()?,
+        ports_per_node: match said.ports_per_node {
+            0 => PORTS_PER_NODE,
+            ports => ports,
+        },
+    };
+    spec.destinations.sort();
+    spec.destinations.dedup();
+    check_egress_spec(&spec)?;
+    Ok(spec)
+}
+
+/// Refuses an egress claim if no node uses Berth's overlay network, because replies can only reach
+/// a pod's node through the overlay.
+fn check_overlay(ledger: &Ledger) -> Result<(), Refusal> {
+    let mut endpoints = ledger
+        .nodes()
+        .filter_map(|node| node.endpoint.as_ref())
+        .peekable();
+    if endpoints.peek().is_some() && endpoints.all(|endpoint| endpoint.vxlan_port == 0) {
+        let reason = "needs Berth's overlay (Helm value network.mode overlay or direct), which no node has. On a VPC, use an SNAT entry of \
+            its NAT gateway; elsewhere, give each pod a static address";
+        return Err(invalid("egress", reason));
+    }
+    Ok(())
+}
+
+/// Builds the request that creates the claim underlying an egress claim. It has no request ID,
+/// because that is used for the last step, which sets the spec.
+fn creation(name: &ClaimName, request: v1::SetEgressClaimRequest) -> v1::CreateClaimRequest {
+    let mut vswitches = request.vswitches.into_iter();
+    v1::CreateClaimRequest {
+        change: request.change.map(|change| v1::Change {
+            request_id: String::new(),
+            ..change
+        }),
+        cluster: name.cluster.to_string(),
+        namespace: name.namespace.to_string(),
+        pod: name.identity.to_string(),
+        vswitch: vswitches.next().unwrap_or_default(),
+        other_vswitches: vswitches.collect(),
+        addresses: request.addresses,
+        ..Default::default()
+    }
+}
+
+/// Waits until a deleted egress claim is gone and its address is free. Returns an error if that
+/// takes too long, and the caller then repeats the deletion.
+pub(super) async fn wait_for_end(service: &AdminService, name: &ClaimName) -> Result<(), Failure> {
+    let deadline = Instant::now() + ENDS_WITHIN;
+    let nodes = loop {
+        if let Some(nodes) = service.backend.egress.ended(name).await {
+            break nodes;
+        }
+        // Check the ledger too. The claim may be missing from the leader's last plan only because
+        // that plan is older than the claim.
+        let sought = name.clone();
+        let is_gone = service.look(true, move |ledger| ledger.claim_named(&sought).is_none());
+        if is_gone.await? {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return Err(Failure::Unknown {
+                reason: "the claim is deleted, but its address is not free yet",
+            });
+        }
+        sleep(LOOK_EVERY).await;
+    };
+    let nodes = Vec::from_iter(nodes.iter().map(ToString::to_string)).join(", ");
+    Err(Failure::Refused(Refusal::InUse {
+        what: "claim",
+        name: name.to_string(),
+        by: format!(
+            "it is deleted, but keeps its address until these nodes confirm that they have stopped using it: {nodes}. If one is off for \
+             good, run `berthctl node remove NODE --confirmed-dead`"
+        ),
+    }))
+}
+
+pub(super) async fn status(
+    service: &AdminService,
+    name: &ClaimName,
+) -> Result<Option<ClaimStatus>, Failure> {
+    if !name.is_egress() {
+        return Ok(None);
+    }
+    let name = name.clone();
+    let Some(row) = service
+        .look(true, move |ledger| ledger.claim_named(&name).cloned())
+        .await?
+    else {
+        return Ok(None);
+    };
+    Ok(service.backend.egress.settled(&row).await)
+}
+
+pub(super) fn add_status(shown: &mut v1::EgressStatus, status: Option<ClaimStatus>) {
+    let Some(status) = status else {
+        shown.unready =
+            "only a leader that has compared the claim with its pods can tell; ask again".into();
+        return;
+    };
+    shown.pods = status.pods.into_values().flatten().take(PODS_MAX).collect();
+    shown.announcing = status.announcing.iter().map(ToString::to_string).collect();
+    shown.unready = status.fault.or(status.pending).unwrap_or_default();
+}

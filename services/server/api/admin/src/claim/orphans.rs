@@ -1,0 +1,54 @@
+//! Lists orphaned claims: those whose workload or namespace no longer exists in Kubernetes.
+
+use crate::{AdminService, view};
+use berth_domain::Ledger;
+use berth_domain::id::{ClaimId, Namespace};
+use berth_domain::row::Claim;
+use berth_proto::v1;
+use berthd_api::grpc::decode::invalid;
+use berthd_diagnostics::workloads::Workloads;
+use berthd_leader::wall_clock::now_wall_ms;
+use berthd_replica::failure::Failure;
+
+/// Returns one page of orphaned claims. Fails if the operator's report of the Kubernetes state is
+/// not up to date, because an empty list would wrongly suggest that there are none.
+pub(super) async fn list(
+    service: &AdminService,
+    namespace: Option<Namespace>,
+    after: u64,
+    size: usize,
+) -> Result<v1::ListClaimsResponse, Failure> {
+    let ledger = service.backend.reads.read(Ledger::clone).await?;
+    let cluster_version = ledger.version().0;
+    let facts = service.backend.reads.facts().clone();
+    let clusters = facts.clusters_with_source();
+    if clusters
+        .iter()
+        .all(|one| facts.current_age_ms(one).is_none())
+    {
+        let reason =
+            "needs current facts about Kubernetes; check that berth-operator runs, and try again";
+        return Err(invalid("orphaned", reason).into());
+    }
+    let page = tokio::task::spawn_blocking(move || {
+        let workloads = Workloads::new(&ledger, &facts, now_wall_ms());
+        let rows = ledger.claims_from(ClaimId(after.saturating_add(1)));
+        let rows = rows.filter(|row| namespace.iter().all(|one| *one == row.name.namespace));
+        let orphan = |row: &Claim| {
+            Some(v1::Claim {
+                orphaned_by: workloads.orphaned_by(row)?,
+                ..view::claim_named(&ledger, &row.name)?
+            })
+        };
+        view::page(&ledger, rows, size, |row| row.id.0, |row| orphan(row))
+    });
+    let (claims, next_page_token, revision) = page.await.map_err(|_| Failure::Unavailable {
+        reason: "the server was interrupted while looking for orphaned claims; try again".into(),
+    })?;
+    Ok(v1::ListClaimsResponse {
+        claims,
+        next_page_token,
+        revision,
+        cluster_version,
+    })
+}

@@ -1,0 +1,256 @@
+//! Chooses addresses for those slots of a claim template that still need one. It prefers the
+//! addresses that the template's running pods already have, and then takes others from the
+//! template's list.
+
+use super::super::AdminService;
+use super::super::chosen::{self, Named};
+use super::stored_spelling;
+use berth_domain::Ledger;
+use berth_domain::address::{AddressRange, Family, merge};
+use berth_domain::apply::{SLOTS_MAX, is_adoptable, open_slots};
+use berth_domain::choose::listed;
+use berth_domain::command::{Command, SetClaimTemplate};
+use berth_domain::id::{Generation, VSwitchName};
+use berth_domain::outcome::Refusal;
+use berth_domain::row::{AddressState, Allocation, ClaimTemplate};
+use berth_domain::version::OWNERS;
+use berthd_allocator::request::slots::ordinal_slot;
+use berthd_api::grpc::decode::invalid;
+use berthd_facts::NamedPod;
+use berthd_leader::Requester;
+use berthd_replica::failure::Failure;
+use berthd_replica::history::blocking;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// A requested claim template, together with the data from outside the ledger that is needed to
+/// choose its addresses.
+pub(super) struct Wanted {
+    template: ClaimTemplate,
+    vswitch: VSwitchName,
+    named: Named,
+    /// True if the request is a partial update, which changes only the fields in its update mask.
+    is_masked: bool,
+    /// The pods that the template selects. A StatefulSet's pod comes with the slot number that
+    /// matches its ordinal.
+    pods: Vec<(NamedPod, Option<u32>)>,
+}
+
+impl Wanted {
+    pub(super) async fn new(
+        service: &AdminService,
+        template: ClaimTemplate,
+        vswitch: VSwitchName,
+        is_masked: bool,
+    ) -> Result<Self, Failure> {
+        let facts = service.backend.reads.facts();
+        let name = &template.name;
+        if facts.is_awaited(&name.cluster) {
+            check_nobody_runs(service, template.clone()).await?;
+        }
+        let is_its = |pod: &NamedPod| {
+            pod.cluster == name.cluster
+                && pod.namespace == name.namespace
+                && pod.fact.is_selected_by(template.selection())
+        };
+        let selected = facts.asking(|fact| fact.is_selected_by(template.selection()));
+        let pods = selected
+            .into_iter()
+            .filter(is_its)
+            .map(|pod| {
+                let ordinal = ordinal_slot(facts, name, &pod.name, &pod.fact.owner);
+                (pod, ordinal)
+            })
+            .collect();
+        let requester = Requester::Template(Arc::new(template.clone()));
+        let named = service.named_by(requester, template.ranges.clone()).await?;
+        Ok(Self {
+            template,
+            vswitch,
+            named,
+            is_masked,
+            pods,
+        })
+    }
+
+    pub(super) fn command(&self, ledger: &Ledger) -> Result<Command, Refusal> {
+        let vswitch = ledger
+            .vswitch_named(&self.vswitch)
+            .ok_or_else(|| Refusal::NotFound {
+                what: "vSwitch",
+                name: self.vswitch.to_string(),
+            })?;
+        if let Some(range) = self
+            .named
+            .ranges
+            .iter()
+            .find(|range| vswitch.subnet(Family::of(range.first)).is_none())
+        {
+            let reason = format!(
+                "{range} is of an IP family that vSwitch {} does not have; remove it from the list",
+                vswitch.name
+            );
+            return Err(invalid("addresses", reason));
+        }
+        let template = ClaimTemplate {
+            vswitch: vswitch.id,
+            workload: stored_spelling(ledger, &self.template),
+            ranges: self.list(ledger),
+            ..self.template.clone()
+        };
+        // Choose no addresses if the template has too many slots or changes its vSwitch, because
+        // the ledger refuses that anyway.
+        let stays = ledger
+            .claim_template(&template.name)
+            .is_none_or(|known| known.vswitch == vswitch.id);
+        let open = if template.slots <= SLOTS_MAX && stays {
+            open_slots(ledger, &template)?
+        } else {
+            Vec::new()
+        };
+        let adopted = self.adopted(ledger, &template, &open);
+        let partial = open.iter().map(|number| match adopted.get(number) {
+            Some(row) => row.addresses.clone(),
+            None => retained(ledger, &template, *number),
+        });
+        let addresses = chosen::sets(ledger, vswitch, "slots", &self.named, partial.collect())?;
+        let adopted: Vec<Generation> = adopted.values().map(|row| row.generation).collect();
+        Ok(Command::SetClaimTemplate(SetClaimTemplate {
+            template,
+            addresses,
+            adopted,
+        }))
+    }
+
+    /// Returns the address list to store in the template. A partial update that adds slots may name
+    /// addresses for only the new slots. The list then also keeps the addresses of the existing
+    /// slots.
+    fn list(&self, ledger: &Ledger) -> Vec<AddressRange> {
+        if ledger.version() < OWNERS {
+            return Vec::new();
+        }
+        let ClaimTemplate {
+            name,
+            slots,
+            ranges,
+            ..
+        } = &self.template;
+        let grown = ledger
+            .claim_template(name)
+            .filter(|known| self.is_masked && known.slots < *slots);
+        let claims = (0..grown.map_or(0, |known| known.slots))
+            .filter_map(|number| ledger.claim_named(&name.slot(number)));
+        let unlisted = claims
+            .flat_map(|claim| &claim.addresses)
+            .filter(|at| !self.template.permits(&[**at]));
+        let mut list = merge(
+            unlisted
+                .map(|at| AddressRange {
+                    first: *at,
+                    last: *at,
+                })
+                .collect(),
+        );
+        list.retain(|kept| {
+            listed(ranges, Family::of(kept.first))
+                .nth(*slots as usize - 1)
+                .is_none()
+        });
+        list.extend(ranges);
+        list
+    }
+
+    /// Assigns running pods to the open slots, so that the pods keep their addresses. A pod gets
+    /// the slot of its ordinal if it has one. Otherwise it gets the slot at its address's position
+    /// in the list, or else the lowest free slot.
+    fn adopted(
+        &self,
+        ledger: &Ledger,
+        template: &ClaimTemplate,
+        open: &[u32],
+    ) -> BTreeMap<u32, Arc<Allocation>> {
+        let mut adopted = BTreeMap::new();
+        if ledger.version() < OWNERS {
+            return adopted;
+        }
+        for (pod, ordinal) in &self.pods {
+            let Some(row) = adoptable(ledger, template, pod) else {
+                continue;
+            };
+            let is_free = |number: &u32| open.contains(number) && !adopted.contains_key(number);
+            let place = row.addresses.iter().find_map(|own| {
+                let mut places = (0..template.slots.min(SLOTS_MAX))
+                    .zip(listed(&template.ranges, Family::of(*own)));
+                places.find_map(|(number, at)| (at == *own).then_some(number))
+            });
+            // Ignore the ordinal if another pod already has that slot. This happens when the
+            // template selects two StatefulSets.
+            let number = match ordinal.filter(|number| !adopted.contains_key(number)) {
+                Some(number) => Some(number).filter(is_free),
+                None => place.into_iter().chain(open.iter().copied()).find(is_free),
+            };
+            adopted.extend(number.map(|number| (number, row)));
+        }
+        adopted
+    }
+}
+
+/// Returns the pod's first allocation in the template's vSwitch, if a slot of the template can take
+/// over its addresses.
+fn adoptable(ledger: &Ledger, template: &ClaimTemplate, pod: &NamedPod) -> Option<Arc<Allocation>> {
+    let is_its = |row: &Arc<Allocation>| {
+        row.vswitch == template.vswitch
+            && (pod.fact.uid.is_empty() || pod.fact.uid == row.pod.uid.as_str())
+    };
+    let row = ledger
+        .pod_allocations(&pod.cluster, &pod.namespace, &pod.name)
+        .into_iter()
+        .find(is_its)?;
+    (template.permits(&row.addresses) && is_adoptable(ledger, &row, &template.security_groups))
+        .then_some(row)
+}
+
+/// Returns the addresses that a slot keeps because the template's new list still allows them. This
+/// happens when the list changes only for the other IP family.
+fn retained(ledger: &Ledger, template: &ClaimTemplate, number: u32) -> Vec<IpAddr> {
+    let claim = ledger.claim_named(&template.name.slot(number));
+    let mut addresses = claim.map_or_else(Vec::new, |claim| claim.addresses.clone());
+    addresses.retain(|at| {
+        template.permits(&[*at])
+            && matches!(
+                ledger.address_state(*at),
+                Some(AddressState::Held { on: None, .. })
+            )
+    });
+    addresses
+}
+
+/// Refuses a new template if a running pod might belong to it. Called while the operator has not
+/// yet reported the pods, as after a server restart, because the template could not take over that
+/// pod's address then.
+async fn check_nobody_runs(service: &AdminService, template: ClaimTemplate) -> Result<(), Failure> {
+    let ledger = service.backend.reads.read(Ledger::clone).await?;
+    if ledger.version() < OWNERS || ledger.claim_template(&template.name).is_some() {
+        return Ok(());
+    }
+    blocking(move || {
+        let name = &template.name;
+        let running = ledger.nodes().flat_map(|node| ledger.node_allocations(node.id)).find(|row| {
+            row.key.cluster == name.cluster
+                && row.pod.namespace == name.namespace
+                && row.claim.is_none()
+                && template.permits(&row.addresses)
+                && template.selection().may_select(&row.pod.name)
+        });
+        running.map_or(Ok(()), |row| {
+            Err(Failure::Unavailable {
+                reason: format!(
+                    "berth-operator has not reported whether the running pod {} belongs to this template; check that it runs, and try again",
+                    row.pod.name
+                ),
+            })
+        })
+    })
+    .await
+}

@@ -1,0 +1,322 @@
+//! Deletes claims that block the creation or deletion of a Kubernetes object (an IPClaim or
+//! IPClaimTemplate). The claims' pods keep their addresses until their sandboxes end.
+
+use super::{AdminService, claim, pool};
+use berth_domain::Ledger;
+use berth_domain::address::AddressRange;
+use berth_domain::apply::in_use;
+use berth_domain::command::{ClaimNote, Command, DeleteClaim, NoteClaim};
+use berth_domain::id::{
+    ClaimId, ClaimIdentity, ClaimName, ClaimTemplateName, PodIdentity, VSwitchName,
+};
+use berth_domain::outcome::Refusal;
+use berth_domain::row::{Allocation, Claim, ClaimState};
+use berth_domain::version::OWNERS;
+use berth_proto::v1::{DeclaredState, DeleteResponse};
+use berthd_allocator::out_of_range;
+use berthd_api::grpc::decode::Change;
+use berthd_api::grpc::principal::Caller;
+use berthd_facts::Lookup;
+use berthd_facts::declared::{TEMPLATE, is_young};
+use berthd_replica::failure::Failure;
+use std::sync::Arc;
+
+/// The reply to the deletion of the last claim, or `None` if no claim had to be deleted.
+type Ended = Result<Option<DeleteResponse>, Failure>;
+
+/// The name, vSwitches and addresses that an IPClaim object requests, and when the object was
+/// created.
+pub(super) struct Declaration {
+    pub name: ClaimName,
+    pub vswitches: Vec<VSwitchName>,
+    pub ranges: Vec<AddressRange>,
+    pub created_wall_ms: u64,
+}
+
+/// Deletes the claim that a pod created because it started before its IPClaim was applied, so that
+/// the IPClaim can now reserve its address.
+pub(super) async fn to_declared(
+    service: &AdminService,
+    caller: &Caller,
+    change: &Change,
+    declared: Declaration,
+) -> Ended {
+    let found = service
+        .backend
+        .reads
+        .read(move |ledger| declared.replaces(ledger));
+    let claims = Vec::from_iter(found.await??);
+    end(service, caller, change, claims).await
+}
+
+/// Deletes the claim of a deleted IPClaim, if the pod that uses it is terminating. Returns `None`
+/// if no such IPClaim is being deleted.
+pub(super) async fn to_deleted_claim(
+    service: &AdminService,
+    caller: &Caller,
+    change: &Change,
+    name: &ClaimName,
+) -> Ended {
+    let objects = service
+        .backend
+        .reads
+        .facts()
+        .unsettled_in(&name.cluster, &name.namespace);
+    if !objects.iter().any(|one| {
+        one.fact.state() == DeclaredState::Terminating
+            && one.claim(&name.cluster).as_ref() == Some(name)
+    }) {
+        return Ok(None);
+    }
+    let name = name.clone();
+    let claims = terminating(service, move |_| vec![name]).await?;
+    end(service, caller, change, claims).await
+}
+
+/// Deletes the claim with this ID, which a generated IPClaim represented, but never a newer claim
+/// of the same name. Refuses while the claim's pod still exists and is not terminating, even if it
+/// currently has no sandbox.
+pub(super) async fn once_unused(
+    service: &AdminService,
+    caller: &Caller,
+    change: Change,
+    name: &ClaimName,
+    id: ClaimId,
+) -> Result<DeleteResponse, Failure> {
+    let reads = &service.backend.reads;
+    let own = name.clone();
+    let claim = reads.read(move |ledger| ledger.claim(id).filter(|row| row.name == own).cloned());
+    let claim = claim.await?.ok_or_else(|| claim::missing(name))?;
+    if name.template().is_none() && matches!(claim.state, ClaimState::Bound { .. }) {
+        let own = name.clone();
+        let mut claims = terminating(service, move |_| vec![own]).await?;
+        claims.retain(|row| row.id == id);
+        if let Some(ended) = end(service, caller, &change, claims).await? {
+            return Ok(ended);
+        }
+    }
+    let last_pod = claim
+        .life_cycle
+        .as_ref()
+        .and_then(|life| life.last_pod.as_ref());
+    if let Some(pod) = name
+        .pod()
+        .or(last_pod)
+        .filter(|_| name.template().is_none())
+    {
+        let by = match reads.pod_facts(&name.cluster, &name.namespace, pod) {
+            Lookup::Known(fact, _) if !fact.is_terminating && !fact.no_address => Some(format!(
+                "pod {}/{pod} still exists; delete the pod first",
+                name.namespace
+            )),
+            Lookup::Missing(why) => Some(format!(
+                "pod {}/{pod} may still exist, because berth-operator's reports from Kubernetes {why}; try again shortly",
+                name.namespace
+            )),
+            _ => None,
+        };
+        if let Some(by) = by {
+            let name = name.to_string();
+            return Err(Refusal::InUse {
+                what: "claim",
+                name,
+                by,
+            }
+            .into());
+        }
+    }
+    let command = Command::DeleteClaim(DeleteClaim {
+        claim: id,
+        override_holder: false,
+        policy_fired: false,
+    });
+    service.propose_end(caller, change, command).await
+}
+
+/// Deletes the claims of a deleted IPClaimTemplate that are still in use, provided that all their
+/// pods are terminating.
+pub(super) async fn to_deleted_template(
+    service: &AdminService,
+    caller: &Caller,
+    change: &Change,
+    name: &ClaimTemplateName,
+) -> Ended {
+    let objects = service
+        .backend
+        .reads
+        .facts()
+        .unsettled_in(&name.cluster, &name.namespace);
+    if !objects.iter().any(|one| {
+        one.fact.state() == DeclaredState::Terminating
+            && one.kind == TEMPLATE
+            && one.name == name.name.as_str()
+    }) {
+        return Ok(None);
+    }
+    let name = name.clone();
+    let slots = move |ledger: &Ledger| {
+        let count = ledger.claim_template(&name).map_or(0, |row| row.slots);
+        (0..count).map(|number| name.slot(number)).collect()
+    };
+    end(service, caller, change, terminating(service, slots).await?).await
+}
+
+/// Returns those of the named claims that a pod is using, and fails unless all these pods are
+/// terminating. The object's deletion must not wait for terminating pods, because a `helm install`
+/// in the meantime would lose its new object when that deletion completes.
+async fn terminating(
+    service: &AdminService,
+    names: impl FnOnce(&Ledger) -> Vec<ClaimName> + Send + 'static,
+) -> Result<Vec<Arc<Claim>>, Failure> {
+    let reads = &service.backend.reads;
+    let ledger = reads.read(|ledger| ledger.clone()).await?;
+    let may_end = ledger.version() >= OWNERS && !ledger.is_recovering();
+    let mut claims = Vec::new();
+    for claim in names(&ledger)
+        .iter()
+        .filter_map(|name| ledger.claim_named(name))
+    {
+        let Some(row) = holder(&ledger, claim) else {
+            continue;
+        };
+        let fact = reads.facts().last_of(&row.key.cluster, &row.pod);
+        // Do not count a pod on an unreachable node as about to end. Fencing can recover an address
+        // from a dead node only while it has a claim.
+        let ends_soon = fact
+            .is_some_and(|fact| fact.is_terminating && !reads.facts().is_unreachable(&fact.node));
+        if !(may_end && ends_soon) {
+            let by = format!(
+                "pod {}/{} has its address; delete the pod first",
+                row.pod.namespace, row.pod.name
+            );
+            return Err(Failure::Refused(Refusal::InUse {
+                what: "claim",
+                name: claim.name.to_string(),
+                by,
+            }));
+        }
+        claims.push(Arc::clone(claim));
+    }
+    Ok(claims)
+}
+
+async fn end(
+    service: &AdminService,
+    caller: &Caller,
+    change: &Change,
+    claims: Vec<Arc<Claim>>,
+) -> Ended {
+    let change = change.for_earlier_step();
+    let mut last = None;
+    for claim in claims {
+        let command = Command::NoteClaim(NoteClaim {
+            claim: claim.id,
+            name: claim.name.clone(),
+            note: ClaimNote::GivesWay(claim.generation),
+        });
+        last = Some(service.propose_end(caller, change.clone(), command).await?);
+    }
+    Ok(last)
+}
+
+fn needs_restart(claim: &Claim, pod: &PodIdentity) -> Failure {
+    Failure::Refused(Refusal::InUse {
+        what: "claim",
+        name: claim.name.to_string(),
+        by: format!(
+            "pod {0}/{1} was faster than this object; restart it with `kubectl delete pod {1} -n {0}`",
+            pod.namespace, pod.name
+        ),
+    })
+}
+
+/// Returns the error that asks the user to scale the workload down. Restarting the pod is not
+/// enough, because the next pod of an older claim does not wait for the IPClaim to be applied.
+fn needs_stop(claim: &Claim, pod: &PodIdentity) -> Failure {
+    Failure::Refused(Refusal::InUse {
+        what: "claim",
+        name: claim.name.to_string(),
+        by: format!(
+            "pod {}/{} has the address through its annotation; scale the workload down until the change is applied",
+            pod.namespace, pod.name
+        ),
+    })
+}
+
+fn holder<'a>(ledger: &'a Ledger, claim: &Claim) -> Option<&'a Arc<Allocation>> {
+    match &claim.state {
+        ClaimState::Bound { key, .. } => ledger.allocation(key),
+        ClaimState::Held { .. } => None,
+    }
+}
+
+impl Declaration {
+    /// Returns the existing claim that this IPClaim replaces, if there is one. That is either a
+    /// recently created claim of the same name, or the claim that its pod created by requesting the
+    /// same address in an annotation.
+    fn replaces(&self, ledger: &Ledger) -> Result<Option<Arc<Claim>>, Failure> {
+        let Some(claim) = ledger.claim_named(&self.name) else {
+            return self.annotated(ledger);
+        };
+        if !is_young(claim, self.created_wall_ms) {
+            return Err(Failure::Refused(Refusal::AlreadyExists {
+                what: "claim",
+                name: self.name.to_string(),
+            }));
+        }
+        self.checked(ledger, claim).map(Some)
+    }
+
+    /// Returns the claim that a pod's annotation has created for an address that this IPClaim
+    /// requests. An IPClaim for that pod can take the address over while the pod runs. An IPClaim
+    /// for a key has to wait until the sandbox has ended.
+    fn annotated(&self, ledger: &Ledger) -> Result<Option<Arc<Claim>>, Failure> {
+        let singles = self.ranges.iter().filter(|range| range.first == range.last);
+        let found = singles
+            .filter_map(|range| ledger.claim_with(range.first))
+            .find(|claim| {
+                matches!(&claim.name.identity, ClaimIdentity::Key(key) if key.address().is_some())
+                    && claim.name.cluster == self.name.cluster
+                    && claim.name.namespace == self.name.namespace
+                    && (self.name.pod().is_none() || is_young(claim, self.created_wall_ms))
+            });
+        let Some(claim) = found else {
+            return Ok(None);
+        };
+        match (holder(ledger, claim).map(|row| &row.pod), self.name.pod()) {
+            (Some(pod), None) if is_young(claim, self.created_wall_ms) => {
+                Err(needs_restart(claim, pod))
+            }
+            (Some(pod), None) => Err(needs_stop(claim, pod)),
+            (Some(pod), Some(own)) if pod.name != *own => Ok(None),
+            _ => self.checked(ledger, claim).map(Some),
+        }
+    }
+
+    /// Checks that this IPClaim can replace `claim`. Common mistakes, such as a wrong or taken
+    /// address, are refused here so that the pod does not lose its claim for nothing.
+    fn checked(&self, ledger: &Ledger, claim: &Arc<Claim>) -> Result<Arc<Claim>, Failure> {
+        let ids = pool::ids(ledger, &self.vswitches)?;
+        let vswitches = ids.iter().filter_map(|id| ledger.vswitch(*id));
+        for range in self.ranges.iter().filter(|range| range.first == range.last) {
+            let address = range.first;
+            out_of_range::check("addresses", &[address], vswitches.clone())?;
+            let is_taken = ledger.holder(address).is_some() || ledger.claim_with(address).is_some();
+            if is_taken
+                && !claim.addresses.contains(&address)
+                && let Some(refusal) = in_use(ledger, address)
+            {
+                return Err(refusal.into());
+            }
+        }
+        // On a vSwitch with lease fencing, a running pod must be restarted. An agent only renews
+        // the leases of static addresses, so it would cut the pod off once its claim is gone.
+        let has_lease = ledger
+            .vswitch(claim.vswitch)
+            .is_some_and(|row| row.lease.is_on);
+        match holder(ledger, claim) {
+            Some(row) if has_lease => Err(needs_restart(claim, &row.pod)),
+            _ => Ok(Arc::clone(claim)),
+        }
+    }
+}

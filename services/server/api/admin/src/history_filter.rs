@@ -1,0 +1,242 @@
+//! Filters for history queries, beyond the subject, the period and the search words.
+
+use super::history_holders::Holders;
+use berth_domain::event::EventGroup;
+use berth_domain::id::{Namespace, VSwitchId, VSwitchName};
+use berth_domain::row::Change;
+use berth_proto::v1;
+use berthd_api::grpc::decode::{Decoded, invalid, optional_name};
+use berthd_replica::history::Words;
+use berthd_replica::history::holdings::{Pattern, Query};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The maximum number of field conditions in one history query.
+const CONDITIONS_MAX: usize = 16;
+/// The maximum length of one field condition.
+const TEXT_BYTES_MAX: usize = 512;
+
+/// The commands that servers and agents constantly issue on their own. Their events count as
+/// bookkeeping, which a query can hide.
+const ROUTINE: [&str; 12] = [
+    "advance-job",
+    "begin-job",
+    "expire",
+    "forget",
+    "lend",
+    "open-session",
+    "reclaim",
+    "rehearse",
+    "set-node-certificate",
+    "set-node-endpoint",
+    "set-node-uid",
+    "stock",
+];
+
+/// Returns true if an event is routine bookkeeping: it was not caused by a person, and no pod or
+/// claim gained or lost an address.
+pub(super) fn is_bookkeeping(group: &EventGroup) -> bool {
+    let is_routine = ROUTINE.contains(&group.cause);
+    group.changes.iter().all(|change| match change {
+        Change::Tombstone { .. } | Change::Request { .. } => true,
+        Change::Allocation { .. } | Change::Claim { .. } | Change::Stray { .. } => false,
+        Change::Node {
+            before: Some(before),
+            after: Some(after),
+            ..
+        } if group.cause == "set-fence" => before.fences.binds == after.fences.binds,
+        _ => is_routine,
+    })
+}
+
+/// The filters of a history query that can be evaluated on the stored events, before they are
+/// formatted.
+pub(super) struct Selection {
+    namespace: Option<Namespace>,
+    by: Option<String>,
+    pub holders: Option<Arc<Holders>>,
+    pub hides_bookkeeping: bool,
+}
+
+impl Selection {
+    pub fn of(request: &v1::ListHistoryRequest) -> Decoded<Self> {
+        let namespace = request.namespace.trim().to_lowercase();
+        let holders = request.holders.as_ref().map(Holders::of).transpose()?;
+        Ok(Self {
+            holders: holders.map(Arc::new),
+            namespace: optional_name("namespace", &namespace, Namespace::new)?,
+            by: Some(request.by.trim().to_owned()).filter(|by| !by.is_empty()),
+            hides_bookkeeping: request.hide_bookkeeping,
+        })
+    }
+
+    pub(crate) fn is_everything(&self) -> bool {
+        self.namespace.is_none()
+            && self.by.is_none()
+            && self.holders.is_none()
+            && !self.hides_bookkeeping
+    }
+
+    /// Returns keys of the history's index, such that every matching event has at least one of
+    /// them. Returns `None` unless the filter names a workload, namespace or vSwitch.
+    pub fn tags(&self, vswitches: &BTreeMap<VSwitchId, VSwitchName>) -> Option<Vec<Vec<u8>>> {
+        let holders = self.holders.as_ref();
+        let mut query = holders.map_or_else(Query::default, |holders| holders.query.clone());
+        let namespace = self.namespace.as_ref();
+        query
+            .namespaces
+            .extend(namespace.map(|name| Pattern::new(name.as_str())));
+        query.tags(vswitches.iter().map(|(id, name)| (*id, name)))
+    }
+
+    /// Returns true if the event matches the filters for the namespace, the caller, and the pods or
+    /// claims involved.
+    pub fn has(&self, group: &EventGroup) -> bool {
+        let touches = |namespace| {
+            group
+                .changes
+                .iter()
+                .any(|change| namespace_of(change) == Some(namespace))
+        };
+        let is_by = |by| is_by(by, group.principal.as_str(), group.reason.as_str());
+        self.namespace.as_ref().is_none_or(touches)
+            && self.by.as_deref().is_none_or(is_by)
+            && self
+                .holders
+                .as_ref()
+                .is_none_or(|holders| holders.may_match(group))
+    }
+}
+
+fn namespace_of(change: &Change) -> Option<&Namespace> {
+    fn either<'a, T>(before: &'a Option<Arc<T>>, after: &'a Option<Arc<T>>) -> Option<&'a T> {
+        after.as_deref().or(before.as_deref())
+    }
+    Some(match change {
+        Change::Allocation { before, after, .. } => &either(before, after)?.pod.namespace,
+        Change::Stray { before, after, .. } => &either(before, after)?.pod.namespace,
+        Change::Claim { before, after, .. } => &either(before, after)?.name.namespace,
+        Change::ClaimTemplate { name, .. } => &name.namespace,
+        _ => return None,
+    })
+}
+
+/// Returns true if the event was caused by `by`, which may be a full identity, a role or a name.
+/// Also checks berthctl's default reason text, because without TLS every caller is "local" and only
+/// that text names the person.
+fn is_by(by: &str, principal: &str, reason: &str) -> bool {
+    let (role, name) = principal.split_once('/').unwrap_or((principal, principal));
+    let user = reason.strip_prefix("berthctl by ").unwrap_or(principal);
+    [principal, role, name, user]
+        .iter()
+        .any(|one| one.eq_ignore_ascii_case(by))
+}
+
+/// The field conditions of a history query, such as `cause=release`. They are evaluated on the
+/// formatted events.
+pub(super) struct Conditions(Vec<Condition>);
+
+type Field = for<'a> fn(&'a v1::EventGroup, &'a v1::RowChange) -> &'a str;
+
+struct Condition {
+    field: Field,
+    /// True if the history's word search covers this field, so that the condition can also narrow
+    /// that search.
+    has_words: bool,
+    is_negated: bool,
+    is_part: bool,
+    /// The text to compare the field with, in lower case.
+    text: String,
+}
+
+impl Conditions {
+    pub fn of(request: &v1::ListHistoryRequest) -> Decoded<Self> {
+        let all = &request.conditions;
+        if all.len() > CONDITIONS_MAX || all.iter().any(|one| one.len() > TEXT_BYTES_MAX) {
+            let why = format!(
+                "there are too many history filters, or one is too long; use at most {CONDITIONS_MAX} filters of up to {TEXT_BYTES_MAX} bytes each"
+            );
+            return Err(invalid("conditions", why));
+        }
+        let one = |text: &String| {
+            Condition::of(text).ok_or_else(|| {
+                let why = format!("cannot parse the filter {text:?}; use FIELD=TEXT (or !=, ~, !~), where FIELD is cause, reason, principal, request_id, \
+                 trace_id, kind, key, before or after");
+                invalid("conditions", why)
+            })
+        };
+        all.iter().map(one).collect::<Decoded<_>>().map(Self)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds to `words` the texts that every matching event must contain. This speeds up the query,
+    /// because a word search skips most events without decoding them.
+    pub(crate) fn narrow(&self, words: Option<Words>) -> Option<Words> {
+        let implying = self.0.iter().filter(|one| one.has_words && !one.is_negated);
+        implying.fold(words, |words, one| {
+            Some(words.unwrap_or_default().and(&one.text))
+        })
+    }
+
+    /// Returns true if at least one of the event's changes meets all conditions.
+    pub(crate) fn are_met(&self, group: &v1::EventGroup) -> bool {
+        let meets = |change| self.0.iter().all(|one| one.is_met(group, change));
+        self.is_empty() || group.changes.iter().any(meets)
+    }
+}
+
+impl Condition {
+    fn of(text: &str) -> Option<Self> {
+        let (name, rest) = text.split_at(text.find(['=', '!', '~'])?);
+        let (is_negated, rest) = rest
+            .strip_prefix('!')
+            .map_or((false, rest), |rest| (true, rest));
+        let name = name.trim().to_lowercase();
+        let field: Field = match name.as_str() {
+            "cause" => |event, _| &event.cause,
+            "reason" => |event, _| &event.reason,
+            "principal" => |event, _| &event.principal,
+            "request_id" => |event, _| &event.request_id,
+            "trace_id" => |event, _| &event.trace_id,
+            "kind" => |_, change| &change.kind,
+            "key" => |_, change| &change.key,
+            "before" => |_, change| &change.before,
+            "after" => |_, change| &change.after,
+            _ => return None,
+        };
+        Some(Self {
+            field,
+            has_words: ["cause", "reason", "principal"].contains(&name.as_str()),
+            is_negated,
+            is_part: rest.starts_with('~'),
+            text: rest.strip_prefix(['=', '~'])?.to_lowercase(),
+        })
+    }
+
+    fn is_met(&self, group: &v1::EventGroup, change: &v1::RowChange) -> bool {
+        let cell = (self.field)(group, change).to_lowercase();
+        let is_found = match self.is_part {
+            true => cell.contains(&self.text),
+            false => cell == self.text,
+        };
+        is_found != self.is_negated
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: a caller is found by principal, name, role or berthctl's default reason, and not by a part of these.
+    #[test]
+    fn callers() {
+        for by in ["admin/ada", "Ada", "admin"] {
+            assert!(is_by(by, "admin/ada", "drill"), "{by}");
+        }
+        assert!(is_by("ada", "local", "berthctl by ada"));
+        assert!(!is_by("ada", "admin/adam", "asked for by ada"));
+    }
+}

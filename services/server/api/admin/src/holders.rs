@@ -1,0 +1,217 @@
+//! Lists the pods and claims that have the addresses of a range, either now or at a given time.
+
+use super::{AdminService, history};
+use berth_domain::Ledger;
+use berth_domain::address::{AddressRange, address, number, parse, without};
+use berth_domain::id::{Revision, VSwitchId};
+use berth_domain::ledger::Phases;
+use berth_domain::row::{Change, Phase, VSwitch};
+use berth_proto::v1;
+use berthd_api::grpc::decode::{self, Decoded, invalid};
+use berthd_api::grpc::principal::Caller;
+use berthd_replica::failure::Failure;
+use berthd_replica::history::{Query, Subject, blocking};
+use futures::stream::{self, StreamExt, TryStreamExt};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The maximum number of entries in one page. It is small because each entry needs a lookup in the
+/// history.
+const PAGE_ENTRIES: usize = 200;
+/// The time after which a page is returned even if it is not full. History queries run at a low
+/// priority, so on a busy server a full page could make the call time out.
+const PAGE_TIME: Duration = Duration::from_secs(1);
+/// The number of history lookups that run concurrently. A lookup spends most of its time waiting
+/// for other threads.
+const CONCURRENT_LOOKUPS: usize = 8;
+
+type Rows = BTreeMap<VSwitchId, Arc<VSwitch>>;
+
+pub(super) async fn list(
+    service: &AdminService,
+    _caller: &Caller,
+    request: v1::ListHoldersRequest,
+) -> Result<v1::ListHoldersResponse, Failure> {
+    let range = range(&request)?;
+    let at = decode::moment("at_wall_ms", request.at_wall_ms)?;
+    let look = |ledger: &Ledger| {
+        let rows: Rows = ledger
+            .vswitches()
+            .map(|row| (row.id, Arc::clone(row)))
+            .collect();
+        (rows, ledger.phases(), ledger.revision())
+    };
+    let (mut rows, phases, revision) = service.look(request.stale, look).await?;
+    let mut answer = v1::ListHoldersResponse {
+        revision: revision.0,
+        ..Default::default()
+    };
+    if let Some(at) = at {
+        let then = rewind(service, rows.clone(), (at, revision)).await?;
+        answer.left_out = lost(&then, &rows, range);
+        rows = then;
+    }
+    let entries = blocking(move || Ok(entries(&rows, &phases, range, at.is_some()))).await?;
+    answer.holders = look_up(service, &entries, request.at_wall_ms).await?;
+    if let Some(next) = entries.get(answer.holders.len()) {
+        answer.next_page_token = next.first.to_string();
+    }
+    let unused = [v1::AddressState::Free, v1::AddressState::Unspecified];
+    answer.holders.retain(|one| !unused.contains(&one.state()));
+    Ok(answer)
+}
+
+/// Looks up who had each of the first `entries`, in order. Stops after a full page or after
+/// `PAGE_TIME`, but always returns at least one result if there are entries.
+async fn look_up(
+    service: &AdminService,
+    entries: &[AddressRange],
+    at_wall_ms: u64,
+) -> Result<Vec<v1::WhoHasResponse>, Failure> {
+    let started = Instant::now();
+    let one = |entry: AddressRange| async move {
+        let asked = v1::WhoHasRequest {
+            address: entry.first.to_string(),
+            at_wall_ms,
+            // A stale read is enough, because this replica has already applied the revision that
+            // the entries were read at.
+            stale: true,
+        };
+        let mut holder = history::state(service, &asked).await?;
+        holder.address = entry.to_string();
+        Ok::<_, Failure>(holder)
+    };
+    let page = entries[..entries.len().min(PAGE_ENTRIES)].to_vec();
+    let mut lookups = stream::iter(page).map(one).buffered(CONCURRENT_LOOKUPS);
+    let mut holders = Vec::new();
+    while let Some(holder) = lookups.try_next().await? {
+        holders.push(holder);
+        if started.elapsed() >= PAGE_TIME {
+            break;
+        }
+    }
+    Ok(holders)
+}
+
+/// Returns the part of the requested address range that earlier pages have not covered.
+fn range(request: &v1::ListHoldersRequest) -> Decoded<AddressRange> {
+    let ranges = parse::ranges(&request.range).map_err(|error| invalid("range", error))?;
+    let [whole] = ranges[..] else {
+        return Err(invalid(
+            "range",
+            "contains several address ranges; specify only one",
+        ));
+    };
+    if request.page_token.is_empty() {
+        return Ok(whole);
+    }
+    let first = request
+        .page_token
+        .parse()
+        .ok()
+        .filter(|first| whole.contains(*first));
+    let first = first.ok_or_else(|| {
+        invalid(
+            "page_token",
+            "is not a valid page token; restart the listing without it",
+        )
+    })?;
+    Ok(AddressRange { first, ..whole })
+}
+
+/// Returns the vSwitches as they were at the time `wall_ms`, by undoing all later changes from the
+/// history in `rows`.
+pub(super) async fn rewind(
+    service: &AdminService,
+    mut rows: Rows,
+    (wall_ms, revision): (u64, Revision),
+) -> Result<Rows, Failure> {
+    let mut query = Query {
+        subject: Subject::VSwitches,
+        from_wall_ms: Some(wall_ms.saturating_add(1)),
+        until_wall_ms: None,
+        after: Revision(0),
+        limit: Query::LIMIT_MAX,
+        newest_first: true,
+    };
+    loop {
+        let page = service
+            .backend
+            .reads
+            .history()
+            .list(query.clone(), revision)
+            .await?;
+        for change in page
+            .groups
+            .iter()
+            .flat_map(|group| group.changes.iter().rev())
+        {
+            if let Change::VSwitch { id, before, .. } = change {
+                match before {
+                    Some(row) => rows.insert(*id, Arc::clone(row)),
+                    None => rows.remove(id),
+                };
+            }
+        }
+        match page.groups.last().filter(|_| page.more) {
+            Some(oldest) => query.after = oldest.revision,
+            None => return Ok(rows),
+        }
+    }
+}
+
+/// Returns a warning for each subnet in the range that has been deleted or shrunk since the
+/// requested time. The ledger no longer records which of its addresses were in use, so the list may
+/// be incomplete.
+fn lost(then: &Rows, now: &Rows, range: AddressRange) -> Vec<String> {
+    let mut sentences = Vec::new();
+    for row in then.values() {
+        for subnet in row.subnets() {
+            let (first, last) = subnet.span();
+            let mut successors = now.get(&row.id).into_iter().flat_map(|row| row.subnets());
+            let is_kept = successors.any(|one| one.cidr.contains(&subnet.cidr));
+            if !is_kept && AddressRange::of(first, last).overlaps(&range) {
+                sentences.push(format!(
+                    "subnet {} of vSwitch {} has been deleted or shrunk since the requested time, so addresses may be missing from this \
+                     list; look them up one at a time",
+                    subnet.cidr, row.name
+                ));
+            }
+        }
+    }
+    sentences
+}
+
+/// Returns the addresses and excluded ranges within `range` that may not be free, lowest first, up
+/// to one more than a page. If `is_past` is true, addresses that are free now are included, because
+/// they may have been in use then.
+fn entries(rows: &Rows, phases: &Phases, range: AddressRange, is_past: bool) -> Vec<AddressRange> {
+    let mut excluded = Vec::new();
+    for row in rows.values() {
+        let mut reserved: Vec<_> = row.reservations().iter().map(|one| one.range).collect();
+        reserved.retain(|one| one.overlaps(&range));
+        reserved.sort_unstable();
+        // Later reservations cannot be part of this page.
+        reserved.truncate(PAGE_ENTRIES + 1);
+        excluded.extend(without(row.excluded.clone(), &reserved));
+        excluded.extend(reserved);
+    }
+    excluded.retain(|one| one.overlaps(&range));
+    let used = phases
+        .span((number(range.first), number(range.last)))
+        .filter(|(_, phase)| is_past || !matches!(phase, Phase::Free | Phase::NeverUsed))
+        .filter(|(at, _)| !excluded.iter().any(|one| one.contains(address(*at))))
+        .map(|(at, _)| AddressRange::of(at, at))
+        // Filter by the range again, because IPv4 and IPv6 addresses are numbered in the same
+        // space, so the numeric span can include the other family.
+        .filter(|one| one.overlaps(&range));
+    let clipped = excluded.iter().map(|one| AddressRange {
+        first: one.first.max(range.first),
+        last: one.last.min(range.last),
+    });
+    let mut entries: Vec<_> = used.take(PAGE_ENTRIES + 1).chain(clipped).collect();
+    entries.sort_unstable();
+    entries.truncate(PAGE_ENTRIES + 1);
+    entries
+}

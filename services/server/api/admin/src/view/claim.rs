@@ -1,0 +1,223 @@
+//! Converts claims to API messages, including their addresses and the pods that currently use them.
+
+use super::pool::texts;
+use super::{Page, page};
+use berth_domain::Ledger;
+use berth_domain::id::{ClaimId, ClaimName, JobId, Namespace, NodeId, SessionEpoch};
+use berth_domain::row::{AddressState, Allocation, Claim, ClaimState, Egress};
+use berth_proto::v1;
+use berthd_allocator::hand_over;
+use berthd_allocator::release_policy;
+use berthd_api::grpc::encode;
+
+pub(crate) fn claim_id(ledger: &Ledger, name: &ClaimName) -> Option<ClaimId> {
+    ledger.claim_named(name).map(|row| row.id)
+}
+
+pub(crate) fn claim_named(ledger: &Ledger, name: &ClaimName) -> Option<v1::Claim> {
+    ledger.claim_named(name).map(|row| claim(ledger, row))
+}
+
+/// Returns the session whose expiry would let the claim's address move to another pod. There is one
+/// only if the address is in use, its vSwitch uses lease fencing, and its node's agent supports
+/// that.
+pub(crate) fn session_of(ledger: &Ledger, name: &ClaimName) -> Option<SessionEpoch> {
+    let claim = ledger.claim_named(name)?;
+    let ClaimState::Bound { node, .. } = &claim.state else {
+        return None;
+    };
+    let (session, vswitch) = (ledger.session(*node)?, ledger.vswitch(claim.vswitch)?);
+    hand_over::is_fenced(vswitch, session).then_some(session.epoch)
+}
+
+pub(crate) fn claims(
+    ledger: &Ledger,
+    (namespace, ending_within_ms): (Option<&Namespace>, u64),
+    after: u64,
+    size: usize,
+) -> Page<v1::Claim> {
+    let rows = ledger.claims_from(ClaimId(after.saturating_add(1)));
+    let fits = |row: &Claim| {
+        let ends = ends_in_ms(ledger, row).is_some_and(|in_ms| in_ms <= ending_within_ms);
+        namespace.is_none_or(|namespace| row.name.namespace == *namespace)
+            && (ending_within_ms == 0 || ends)
+    };
+    page(
+        ledger,
+        rows,
+        size,
+        |row| row.id.0,
+        |row| fits(row).then(|| claim(ledger, row)),
+    )
+}
+
+/// Returns the ledger time left until the claim's release policy deletes it, or `None` if no such
+/// timer is running.
+fn ends_in_ms(ledger: &Ledger, row: &Claim) -> Option<u64> {
+    match row.state {
+        ClaimState::Held { release_at_ms, .. } => {
+            release_at_ms.map(|at_ms| at_ms.saturating_sub(ledger.ledger_time_ms()))
+        }
+        ClaimState::Bound { .. } => None,
+    }
+}
+
+pub(super) fn claim(ledger: &Ledger, row: &Claim) -> v1::Claim {
+    let vswitch = ledger
+        .vswitch(row.vswitch)
+        .map(|vswitch| vswitch.name.to_string());
+    let mut claim = v1::Claim {
+        id: row.id.0,
+        name: row.name.to_string(),
+        cluster: row.name.cluster.to_string(),
+        namespace: row.name.namespace.to_string(),
+        pod: { row.name.pod() }.map_or_else(String::new, ToString::to_string),
+        vswitch: vswitch.unwrap_or_default(),
+        addresses: encode::addresses(&row.addresses),
+        policy: release_policy::text(row.policy),
+        description: row
+            .description
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+        generation: row.generation.0,
+        revision: ledger.revision().0,
+        ends_in_ms: ends_in_ms(ledger, row),
+        security_groups: texts(&row.security_groups),
+        is_in_cloud: ledger.is_in_cloud(row),
+        egress: row
+            .egress
+            .as_ref()
+            .map(|state| Box::new(egress(ledger, state))),
+        ..Default::default()
+    };
+    if let Some(lost) = &row.lost {
+        claim.lost_to = lost.owner.to_string();
+        claim.lost_since_ms = lost.since_ms;
+    }
+    match &row.state {
+        ClaimState::Held {
+            settled_at_ms,
+            release_at_ms,
+            ..
+        } => {
+            // The previous pod's interface may still exist for a short time after its DEL. No other
+            // pod can get the address until that time has passed.
+            let left_ms = settled_at_ms.saturating_sub(ledger.ledger_time_ms());
+            let settled = left_ms == 0;
+            if let Some(job) = job_of(ledger, row) {
+                claim.awaits = format!(
+                    "cloud job {job}, which is moving the address (see `berthctl job list`)"
+                );
+            } else if !settled {
+                claim.awaits = "the removal of the previous pod's network interface, which may still have the address".into();
+                claim.awaits_ms = Some(left_ms);
+            }
+            claim.state = match (&row.lost, settled) {
+                (Some(_), _) => "lost",
+                (None, true) => "held",
+                (None, false) => "handover",
+            }
+            .into();
+            claim.release_at_ms = release_at_ms.unwrap_or_default();
+        }
+        ClaimState::Bound { key, node, .. } => {
+            let node = ledger.node(*node).map(|node| node.name.to_string());
+            let pod = ledger.allocation(key).map(|row| row.pod.name.to_string());
+            claim.state = "bound".into();
+            claim.holder_pod = pod.unwrap_or_default();
+            claim.holder = format!("{}/{}/{}", key.network, key.container, key.interface);
+            claim.node = node.unwrap_or_default();
+            claim.awaits = migrating(ledger, row)
+                .or_else(|| awaited(ledger, row))
+                .unwrap_or_default();
+        }
+    }
+    claim
+}
+
+fn egress(ledger: &Ledger, state: &Egress) -> v1::EgressStatus {
+    let name = |node: NodeId| {
+        ledger
+            .node(node)
+            .map_or(node.to_string(), |row| row.name.to_string())
+    };
+    let blocks = state.granted().map(|block| v1::PortBlock {
+        node: name(block.node),
+        first_port: block.ports.first.into(),
+        last_port: block.ports.last.into(),
+    });
+    v1::EgressStatus {
+        spec: Some(v1::EgressSpec {
+            pod_selector: state.spec.selector.to_string(),
+            destinations: texts(&state.spec.destinations),
+            ports_per_node: state.spec.ports_per_node,
+        }),
+        blocks: blocks.collect(),
+        announcers: state
+            .announcers
+            .iter()
+            .map(|announcer| name(announcer.node))
+            .collect(),
+        is_ending: state.is_ending,
+        ..Default::default()
+    }
+}
+
+fn migrating(ledger: &Ledger, row: &Claim) -> Option<String> {
+    let standby = ledger.allocation(row.standby()?)?;
+    let (pod, node) = (&standby.pod.name, &ledger.node(standby.node)?.name);
+    Some(format!(
+        "the end of a live migration, which shares the address with pod {pod} on node {node}"
+    ))
+}
+
+/// Returns the cloud job that is currently moving one of the claim's addresses off an ENI or onto
+/// one.
+fn job_of(ledger: &Ledger, row: &Claim) -> Option<JobId> {
+    let mut addresses = row.addresses.iter();
+    addresses.find_map(|at| match ledger.address_state(*at) {
+        Some(AddressState::Reserved { job, .. } | AddressState::Releasing { job, .. }) => Some(job),
+        _ => None,
+    })
+}
+
+/// Describes what a new sandbox would have to wait for to get the claim's address. Returns `None`
+/// if no sandbox has the address, or if the current one is already fenced off.
+pub(super) fn awaited(ledger: &Ledger, row: &Claim) -> Option<String> {
+    let ClaimState::Bound {
+        generation, node, ..
+    } = &row.state
+    else {
+        return None;
+    };
+    let vswitch = ledger.vswitch(row.vswitch)?;
+    let session = ledger.session(*node).map(|session| &**session);
+    if session.is_some_and(|session| session.silences(*generation, row.id, vswitch)) {
+        return None;
+    }
+    let holder = hand_over::Holder {
+        node: ledger.node(*node)?.name.as_str(),
+        session,
+        left: None,
+    };
+    Some(hand_over::awaited(&row.name, vswitch, holder))
+}
+
+/// Returns the name of the claim that an address belonged to, given its state and allocation.
+/// Returns the claim's ID if it has been deleted, and an empty string if there was no claim.
+pub(crate) fn claim_of(
+    ledger: &Ledger,
+    state: Option<&AddressState>,
+    allocation: Option<&Allocation>,
+) -> String {
+    let id = match state {
+        Some(AddressState::Held { claim, .. } | AddressState::Disputed { claim }) => Some(*claim),
+        _ => allocation.and_then(|row| row.claim),
+    };
+    let name = |id: ClaimId| match ledger.claim(id) {
+        Some(claim) => claim.name.to_string(),
+        None => format!("claim {id} (deleted)"),
+    };
+    id.map(name).unwrap_or_default()
+}

@@ -1,0 +1,346 @@
+//! Handles the admin calls that create, change, delete, show and list vSwitches.
+
+pub(super) mod cloud;
+pub(super) mod outside;
+pub(super) mod overlaps;
+mod router;
+mod set;
+
+use super::{AdminService, notes, view};
+use berth_domain::Ledger;
+use berth_domain::address::{Family, NetworkKind, Subnet};
+use berth_domain::command::{
+    Command, CreateVSwitch, DeleteVSwitch, Import, ImportStep, Note, NoteVSwitch, SetVSwitch,
+};
+use berth_domain::id::{CloudVSwitchId, VSwitchName, Zone};
+use berth_domain::outcome::Refusal;
+use berth_domain::row::{Fencing, VSwitch};
+use berth_domain::version::{AUDIT, LIFE_CYCLE};
+use berth_proto::v1;
+use berthd_api::grpc::decode::{self, Decoded, SubnetFields, name, number, optional_name};
+use berthd_api::grpc::limits;
+use berthd_api::grpc::principal::Caller;
+use berthd_replica::failure::Failure;
+use std::net::IpAddr;
+
+/// The value of a gateway field that requests a subnet without a gateway.
+const NO_GATEWAY: &str = "none";
+
+pub(super) async fn create(
+    service: &AdminService,
+    caller: &Caller,
+    mut request: v1::CreateVSwitchRequest,
+) -> Result<v1::VSwitch, Failure> {
+    let change = decode::change(request.change.take())?;
+    if request.outside.is_some() && service.backend.reads.read(Ledger::version).await? >= LIFE_CYCLE
+    {
+        router::at_create(&mut request);
+    }
+    let names_gateway = overlaps::names_gateway(&request);
+    let mut limits = Vec::from_iter(request.auto_assign.map(Note::AutoAssign));
+    if !request.namespaces.is_empty() {
+        limits.push(notes::namespaces(&request.namespaces)?);
+    }
+    let command = cloud::completed(service, request).await?;
+    let ledger = service.backend.reads.read(Ledger::clone).await?;
+    let in_use = overlaps::InUse::read(service, &ledger).await;
+    in_use.check_new(&ledger, &command, names_gateway)?;
+    let name = command.name.clone();
+    service
+        .propose(caller, change, with_limits(command, limits))
+        .await?;
+    let made = find(service, name, false).await;
+    made.map_err(Failure::after_it_was_done)
+}
+
+/// Combines the creation of a vSwitch and its usage restrictions into one command, so that no pod
+/// can get an address before the restrictions apply.
+fn with_limits(create: CreateVSwitch, limits: Vec<Note>) -> Command {
+    if limits.is_empty() {
+        return Command::CreateVSwitch(create);
+    }
+    let name = create.name.clone();
+    let mut steps = vec![ImportStep::CreateVSwitch(create)];
+    for note in limits {
+        let name = name.clone();
+        steps.push(ImportStep::Note(NoteVSwitch { name, note }));
+    }
+    Command::Import(Import { steps })
+}
+
+/// Changes a vSwitch. If the request has no update mask, most omitted fields keep their values, but
+/// exclusions and gateways are taken from the request.
+pub(super) async fn set(
+    service: &AdminService,
+    caller: &Caller,
+    mut request: v1::SetVSwitchRequest,
+) -> Result<v1::VSwitch, Failure> {
+    let change = decode::change(request.change.take())?;
+    let name = name("name", &request.name, VSwitchName::new)?;
+    let _alone = service.alone(&request.name).await;
+    let known = name.clone();
+    let row = service.backend.reads.read(move |ledger| {
+        let row = ledger.vswitch_named(&known)?;
+        let has_pods = ledger
+            .counts(row.id)?
+            .families()
+            .any(|(_, one)| one.bound > 0);
+        Some((row.clone(), ledger.version(), has_pods))
+    });
+    let (row, version, has_pods) = row.await?.ok_or_else(|| missing(&name))?;
+    cloud::keep_ipv6(&mut request.ipv6_cidr, &row)?;
+    if version >= LIFE_CYCLE {
+        router::at_set(&mut request, &row);
+    }
+    let mut command = match request.update_mask.take() {
+        Some(mask) => set::masked(&request, mask.paths, &row, has_pods)?,
+        None => whole(&request, &row)?,
+    };
+    // Drop empty `outside` settings if the cluster version is too low to store them. The operator
+    // always sends them, even during an upgrade that has not raised the version yet.
+    command
+        .outside
+        .take_if(|new| version < AUDIT && !new.is_set());
+    cloud::check_change(service, &row, &command).await?;
+    overlaps::check_change(service, &row, &command).await?;
+    if let Some(is_on) = request.auto_assign {
+        let note = Command::NoteVSwitch(NoteVSwitch {
+            name: name.clone(),
+            note: Note::AutoAssign(is_on),
+        });
+        service
+            .propose(caller, change.for_earlier_step(), note)
+            .await?;
+    }
+    let (subnets, exclusions) = ([command.ipv4, command.ipv6], command.exclusions.clone());
+    let goes = move |at: IpAddr| {
+        let mut left = subnets.iter().flatten();
+        !left.any(|subnet| subnet.contains(at)) || exclusions.iter().any(|range| range.contains(at))
+    };
+    service
+        .backend
+        .admission
+        .recall_from_vswitch(row.id, goes)
+        .await?;
+    let command = Command::SetVSwitch(command);
+    service.propose(caller, change, command).await?;
+    let made = find(service, name, false).await;
+    made.map_err(Failure::after_it_was_done)
+}
+
+fn whole(request: &v1::SetVSwitchRequest, row: &VSwitch) -> Decoded<SetVSwitch> {
+    let said = said(request)?;
+    Ok(SetVSwitch {
+        ipv4: with_gateway(said.ipv4, row.ipv4),
+        ipv6: with_gateway(said.ipv6, row.ipv6),
+        cooling_ms: match said.cooling_ms {
+            0 => row.cooling_ms,
+            said => said,
+        },
+        lease: match request.fencing.as_str() {
+            "" => row.lease.is_on,
+            _ => said.lease,
+        },
+        overlay_fencing: said.overlay_fencing || request.fencing.is_empty() && row.overlay_fencing,
+        ..said
+    })
+}
+
+/// Returns the subnet to store: the requested one, or the current one if none is requested. A
+/// requested CIDR without a gateway keeps the gateway that pods already use, if that lies within
+/// it.
+fn with_gateway(said: Option<Subnet>, own: Option<Subnet>) -> Option<Subnet> {
+    let Some(said) = said else { return own };
+    let known = own.and_then(|own| own.gateway);
+    let known = known.filter(|at| said.contains(*at));
+    Some(Subnet {
+        gateway: said.gateway.or(known),
+        ..said
+    })
+}
+
+pub(super) async fn delete(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::DeleteVSwitchRequest,
+) -> Result<v1::DeleteResponse, Failure> {
+    let change = decode::change(request.change)?;
+    let name = name("name", &request.name, VSwitchName::new)?;
+    let known = name.clone();
+    let look = move |ledger: &Ledger| ledger.vswitch_named(&known).map(|row| row.id);
+    if let Some(id) = service.backend.reads.read(look).await? {
+        service
+            .backend
+            .admission
+            .recall_from_vswitch(id, |_| true)
+            .await?;
+    }
+    let command = Command::DeleteVSwitch(DeleteVSwitch { name });
+    service.propose_end(caller, change, command).await
+}
+
+pub(super) async fn get(
+    service: &AdminService,
+    _caller: &Caller,
+    request: v1::GetVSwitchRequest,
+) -> Result<v1::VSwitch, Failure> {
+    find(
+        service,
+        name("name", &request.name, VSwitchName::new)?,
+        request.stale,
+    )
+    .await
+}
+
+pub(super) async fn list(
+    service: &AdminService,
+    _caller: &Caller,
+    request: v1::ListVSwitchesRequest,
+) -> Result<v1::ListVSwitchesResponse, Failure> {
+    let size = decode::page_size(request.page_size)?;
+    let after = decode::page_number(&request.page_token)?;
+    let page = service.look(request.stale, move |ledger| {
+        view::vswitches(ledger, after, size)
+    });
+    let (mut vswitches, next_page_token, revision) = page.await?;
+    vswitches.iter_mut().for_each(|row| judge(service, row));
+    Ok(v1::ListVSwitchesResponse {
+        vswitches,
+        next_page_token,
+        revision,
+    })
+}
+
+pub(super) async fn find(
+    service: &AdminService,
+    name: VSwitchName,
+    stale: bool,
+) -> Result<v1::VSwitch, Failure> {
+    let missing = missing(&name);
+    let found = service.look(stale, move |ledger| view::vswitch_named(ledger, &name));
+    let mut found = found.await?.ok_or(Failure::Refused(missing))?;
+    judge(service, &mut found);
+    Ok(found)
+}
+
+/// Filters the warnings about pods that have a bridge's default gateway address. That is no problem
+/// if the pod's network does not use a bridge as its gateway, and a certain one if it does.
+fn judge(service: &AdminService, row: &mut v1::VSwitch) {
+    row.gateways_taken.retain_mut(|taken| {
+        let key = taken.allocation.as_ref();
+        let key = key.and_then(|row| row.attachment.as_ref());
+        let said = key.and_then(|key| {
+            service
+                .backend
+                .sessions
+                .has_bridge(&key.cluster, &key.network)
+        });
+        taken.is_certain = said == Some(true);
+        said != Some(false)
+    });
+}
+
+pub(super) fn missing(name: &VSwitchName) -> Refusal {
+    Refusal::NotFound {
+        what: "vSwitch",
+        name: name.to_string(),
+    }
+}
+
+fn said(request: &v1::SetVSwitchRequest) -> Decoded<SetVSwitch> {
+    let ipv4 = SubnetFields {
+        ipv4: true,
+        cidr_field: "ipv4_cidr",
+        cidr: &request.ipv4_cidr,
+        gateway_field: "ipv4_gateway",
+        gateway: &request.ipv4_gateway,
+    };
+    let ipv6 = SubnetFields {
+        ipv4: false,
+        cidr_field: "ipv6_cidr",
+        cidr: &request.ipv6_cidr,
+        gateway_field: "ipv6_gateway",
+        gateway: &request.ipv6_gateway,
+    };
+    Ok(SetVSwitch {
+        name: name("name", &request.name, VSwitchName::new)?,
+        ipv4: decode::subnet(&ipv4)?,
+        ipv6: decode::subnet(&ipv6)?,
+        exclusions: decode::ranges("exclusions", &request.exclusions)?,
+        cooling_ms: match request.cooling_ms {
+            0 => 0,
+            said => number("cooling_ms", said, 1..=limits::COOLING_MS_MAX)?,
+        },
+        lease: decode::fencing(&request.fencing)? == Fencing::Lease,
+        overlay_fencing: decode::fencing(&request.fencing)? == Fencing::Overlay,
+        outside: request.outside.as_ref().map(outside::decoded).transpose()?,
+    })
+}
+
+/// Decodes a subnet and its gateway. The gateway "none" means that there is no gateway. An empty
+/// gateway means the default for this kind of network.
+fn subnet(
+    family: Family,
+    (cidr, gateway): (&str, &str),
+    kind: NetworkKind,
+) -> Decoded<Option<Subnet>> {
+    let has_none = gateway.trim().eq_ignore_ascii_case(NO_GATEWAY);
+    let (cidr_field, gateway_field) = match family {
+        Family::V4 => ("ipv4_cidr", "ipv4_gateway"),
+        Family::V6 => ("ipv6_cidr", "ipv6_gateway"),
+    };
+    if has_none && kind == NetworkKind::Vpc {
+        let reason = "cannot be \"none\" in a VPC, which always has a gateway; leave it out";
+        return Err(decode::invalid(gateway_field, reason));
+    }
+    let subnet = decode::subnet(&SubnetFields {
+        ipv4: family == Family::V4,
+        cidr_field,
+        cidr,
+        gateway_field,
+        gateway: if has_none { "" } else { gateway },
+    })?;
+    let by_rule = |subnet: Subnet| Subnet {
+        gateway: subnet.gateway.or_else(|| default_gateway(&subnet)),
+        ..subnet
+    };
+    Ok(match has_none || kind == NetworkKind::Vpc {
+        true => subnet,
+        false => subnet.map(by_rule),
+    })
+}
+
+fn default_gateway(subnet: &Subnet) -> Option<IpAddr> {
+    subnet.first_host().filter(|_| subnet.size() > 2)
+}
+
+pub(super) fn command(request: &v1::CreateVSwitchRequest) -> Decoded<CreateVSwitch> {
+    let kind = decode::network_kind(&request.network_kind)?;
+    let ipv4 = (request.ipv4_cidr.as_str(), request.ipv4_gateway.as_str());
+    let ipv4 = subnet(Family::V4, ipv4, kind)?;
+    let ipv6 = (request.ipv6_cidr.as_str(), request.ipv6_gateway.as_str());
+    let ipv6 = subnet(Family::V6, ipv6, kind)?;
+    if ipv4.is_none() && ipv6.is_none() {
+        return Err(decode::invalid(
+            "ipv4_cidr",
+            "is missing: a vSwitch needs ipv4_cidr, ipv6_cidr or both",
+        ));
+    }
+    let cooling_ms = match request.cooling_ms {
+        0 => limits::COOLING_MS,
+        said => number("cooling_ms", said, 1..=limits::COOLING_MS_MAX)?,
+    };
+    Ok(CreateVSwitch {
+        name: name("name", &request.name, VSwitchName::new)?,
+        zone: name("zone", &request.zone, Zone::new)?,
+        ipv4,
+        ipv6,
+        exclusions: decode::ranges("exclusions", &request.exclusions)?,
+        cooling_ms,
+        kind,
+        cloud: optional_name("cloud_id", &request.cloud_id, CloudVSwitchId::new)?,
+        lease: decode::fencing(&request.fencing)? == Fencing::Lease,
+        overlay_fencing: decode::fencing(&request.fencing)? == Fencing::Overlay,
+        outside: outside::decoded(&request.outside.clone().unwrap_or_default())?,
+    })
+}
