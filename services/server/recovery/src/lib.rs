@@ -8,3 +8,4 @@
 
 pub mod archive;
 pub mod offline;
+pub mod rotation;

@@ -4,9 +4,6 @@
 //! A backup gets its final name only after it has been read back and verified. The work runs on its
 //! own low-priority thread.
 
-mod room;
-mod rotation;
-
 use crate::config::{BackupSchedule, Config};
 use crate::metrics::LastBackup;
 use berth_client::chain;
@@ -14,9 +11,9 @@ use berth_domain::Ledger;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_leader::{Backend, Reads, StaleBackups};
 use berthd_recovery::archive::{self, Archive, Name};
+use berthd_recovery::rotation::{Error, Rotation};
 use berthd_replica::backup::Source;
 use berthd_replica::failure::Failure;
-use rotation::{Error, Rotation};
 use std::fs;
 use std::time::Duration;
 use tracing::{debug, info, warn};

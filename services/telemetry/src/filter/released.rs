@@ -31,6 +31,7 @@ const MOVED: &[(&str, &str)] = &[
     ("berthd::refusals", "berthd_leader::refusals"),
     ("berthd::router", "berthd_allocator::router"),
     ("berthd::serve::begin", "berthd::serve::bootstrap"),
+    ("berthd::serve::backups::rotation", "berthd_recovery::rotation"),
     ("berthd::sessions", "berthd_allocator::sessions"),
     ("berthd::spans", "berthd_replica::spans"),
     ("berthd::usage", "berthd_diagnostics::usage"),

@@ -5,13 +5,15 @@
 //! not lose it. The newest intact backup is never changed or deleted until a new one has been
 //! stored.
 
-use super::room::Room;
+mod room;
+
+use crate::archive::{self, Archive, Name};
 use berth_client::chain;
 use berth_domain::id::Revision;
-use berthd_recovery::archive::{self, Archive, Name};
 use berthd_replica::backup::{self, Source};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::Reader;
+use room::Room;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -22,7 +24,7 @@ use tracing::warn;
 const PLAIN_FACTOR: u64 = 3;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub enum Error {
     #[error(transparent)]
     Archive(#[from] archive::Error),
     #[error(transparent)]
@@ -37,7 +39,7 @@ pub(super) enum Error {
 }
 
 /// Manages one server's set of scheduled backups.
-pub(super) struct Rotation {
+pub struct Rotation {
     pub archive: Archive,
     pub keep: u64,
     /// The path of the temporary file in which a backup is written and verified.
