@@ -13,11 +13,12 @@ use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
 
 use crate::certificates::Clients;
 use crate::credentials::Credentials;
-use crate::data_path::{Awaited, DataPath};
-use crate::files::OwnFiles;
 pub use crate::network::PolicyMode;
-use crate::node::Node;
+use crate::own_files::OwnFiles;
+use crate::uninstall::Awaited;
 use crate::{Error, lease};
+use berth_operator_node::Node;
+use berth_operator_node::data_path::DataPath;
 
 const EXAMPLES: &str = "\
 deploy/operator.yaml contains the required RBAC rules and runs two replicas. The one that holds the Lease is active;

@@ -17,4 +17,3 @@ pub use clients::{Clients, ServiceAccount};
 pub use keep::{Certificates, renew_files};
 pub use request::{ClientCertificate, Probe};
 pub use secrets::{PUBLIC, Secrets};
-pub use trouble::Trouble;

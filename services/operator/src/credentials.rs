@@ -13,9 +13,10 @@ use tokio::sync::Notify;
 use crate::Error;
 use crate::arguments::Arguments;
 use crate::certificates::{ClientCertificate, PUBLIC, Probe, ServiceAccount};
-use crate::files::{OwnFiles, update};
+use crate::own_files::OwnFiles;
 use crate::run::stopped;
 use crate::servers::{HOSTS, hosts_text, watch_config_map};
+use berth_operator_node::files::update;
 
 /// The client port of the servers' Services in the Helm chart.
 const PORT: u16 = 7400;

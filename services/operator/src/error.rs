@@ -40,12 +40,8 @@ pub enum Error {
     )]
     Finalizers(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// `run-agent` or `mount-bpf` could not exec its program.
-    #[error("cannot run {} (check its name and PATH)", program.display())]
-    Program {
-        /// The program's name or path, as it was passed to exec.
-        program: PathBuf,
-        source: std::io::Error,
-    },
+    #[error(transparent)]
+    Program(#[from] berth_operator_node::data_path::ExecError),
     /// `install` or `survey` lacks the privileges to access the node.
     #[error(
         "cannot reach the node's files or its container runtime (run this command in a privileged container with hostPID)"
@@ -103,18 +99,4 @@ pub enum Error {
         /// The error of the last attempt.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-}
-
-/// Formats an error and all its causes on one line. kube's top-level messages do not include the
-/// cause.
-pub fn chain(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(error.source(), |cause| (*cause).source());
-    let mut text = error.to_string();
-    for cause in causes.map(ToString::to_string) {
-        // Skip a cause that the previous error has already included in its own message.
-        if !text.ends_with(&cause) {
-            text = format!("{text}: {cause}");
-        }
-    }
-    text
 }

@@ -14,14 +14,15 @@
 pub mod arguments;
 pub mod cluster;
 pub mod credentials;
-pub mod data_path;
 pub mod node;
 pub mod remaining_enis;
 pub mod resources;
 pub mod run;
+pub mod uninstall;
 
 mod error;
-pub use error::{Error, chain};
+pub use berth_client::chain;
+pub use error::Error;
 
 // These parts do no I/O. They are exported so that the deterministic simulation can run them.
 pub use known::Known;
@@ -35,7 +36,6 @@ mod election;
 mod events;
 mod failure;
 mod feed;
-mod files;
 mod follower;
 mod former_holders;
 mod health;
@@ -43,6 +43,7 @@ mod known;
 mod lease;
 mod network;
 mod objects;
+mod own_files;
 mod pauses;
 mod runner;
 mod scheduling;

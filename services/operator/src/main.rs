@@ -9,7 +9,8 @@ use berth_conventions::output::note;
 use std::process::ExitCode;
 
 use berth_operator::arguments::{Arguments, Command};
-use berth_operator::{Error, chain, credentials, data_path, node, remaining_enis, resources, run};
+use berth_operator::{Error, chain, credentials, node, remaining_enis, resources, run, uninstall};
+use berth_operator_node::{data_path, network_probe};
 use clap::Parser;
 
 fn main() -> ExitCode {
@@ -48,11 +49,11 @@ fn start(arguments: &Arguments) -> Result<(), Error> {
             runtime.block_on(remaining_enis::warn(arguments, namespace))
         }
         Some(Command::PrepareNode(_)) => Ok(()),
-        Some(Command::RunAgent(options)) => Err(data_path::run_agent(options)),
+        Some(Command::RunAgent(options)) => Err(data_path::run_agent(options).into()),
         Some(Command::MountBpf { program, arguments }) => {
-            Err(data_path::mount_and_run(program, arguments))
+            Err(data_path::mount_and_run(program, arguments).into())
         }
-        Some(Command::Wait(awaited)) => runtime.block_on(data_path::wait(arguments, awaited)),
+        Some(Command::Wait(awaited)) => runtime.block_on(uninstall::wait(arguments, awaited)),
         Some(Command::Credentials(options)) => {
             runtime.block_on(credentials::run(arguments, options))
         }
@@ -62,7 +63,7 @@ fn start(arguments: &Arguments) -> Result<(), Error> {
         }) => runtime.block_on(node::run(arguments, node, *certificate_only)),
         Some(Command::Install(node)) => runtime.block_on(node::install(arguments, node)),
         Some(Command::Survey(node)) => runtime
-            .block_on(node::network_probe::run(node))
+            .block_on(network_probe::run(node))
             .map_err(Error::Node),
     }
 }

@@ -6,71 +6,20 @@
 //! container runtime.
 
 mod clock;
-mod conflist;
-mod folders;
-mod foreign;
-mod install;
-mod installer;
-pub mod network_probe;
 mod pod_lookup;
-mod runtime;
 
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use berth_operator_node::folders::Folders;
+use berth_operator_node::install::{Installation, PLUGIN};
+use berth_operator_node::installer::Installer;
+use berth_operator_node::{Node, runtime};
 use k8s_openapi::api::core::v1::ObjectReference;
 
 use crate::Error;
 use crate::arguments::Arguments;
 use crate::certificates::{ClientCertificate, Probe};
 use crate::run::stopped;
-use folders::Folders;
-use install::{Installation, PLUGIN};
-use installer::Installer;
-
-/// Options of `node` and `install`.
-#[derive(Clone, Debug, Args)]
-pub struct Node {
-    /// This node's name in Kubernetes
-    #[arg(long = "node", env = "BERTH_NODE", value_name = "NAME")]
-    pub name: String,
-    /// The agent's socket; the CNI configuration is installed only once the agent is ready
-    #[arg(
-        long,
-        env = "BERTH_AGENT_SOCKET",
-        value_name = "PATH",
-        default_value = "/run/berth/agent.sock"
-    )]
-    pub socket: PathBuf,
-    /// The CNI configuration to install, under its own file name [default: none is installed]
-    #[arg(long, env = "BERTH_CONFLIST", value_name = "FILE")]
-    pub conflist: Option<PathBuf>,
-    /// The --overlay value that the agent runs with. While it is off, a CNI configuration with the
-    /// mode overlay is not installed
-    #[arg(long, env = "BERTH_AGENT_OVERLAY", default_value = "off", value_parser = ["off", "vxlan", "direct"])]
-    pub overlay: String,
-    /// The --beside-cidrs value that the agent runs with. While it is set, a CNI configuration
-    /// without the key beside is not installed
-    #[arg(long, env = "BERTH_AGENT_BESIDE_CIDRS", value_name = "CIDRS")]
-    pub beside_cidrs: Option<String>,
-    /// Install the plugin but no CNI configuration, for clusters where Berth serves only secondary
-    /// networks
-    #[arg(long, env = "BERTH_AGENT_SECONDARY_ONLY")]
-    pub secondary_only: bool,
-    /// A directory of CNI configurations to install in [default: the runtime's, or /etc/cni/net.d
-    /// if it is not asked]
-    #[arg(
-        long = "cni-conf-dir",
-        env = "BERTH_CNI_CONF_DIR",
-        value_name = "FOLDER"
-    )]
-    pub conf_dir: Option<PathBuf>,
-    /// A directory of CNI plugins to install in. berth-cni is copied there from this program's
-    /// directory, and also installed as loopback if that plugin is missing [default: the runtime's,
-    /// or /opt/cni/bin if it is not asked]
-    #[arg(long = "cni-bin-dir", env = "BERTH_CNI_BIN_DIR", value_name = "FOLDER")]
-    pub bin_dir: Option<PathBuf>,
-}
 
 /// Runs `berth-operator node` until a signal stops it, which counts as success. Installed files are
 /// left in place, because running pods depend on them.

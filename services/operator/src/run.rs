@@ -19,7 +19,7 @@ use crate::resources::Kind;
 use crate::runner::Runner;
 use crate::scheduling::Scheduling;
 use crate::{
-    Error, blocking_webhooks, cluster, data_path, remaining_enis, resources, servers, subnets,
+    Error, blocking_webhooks, cluster, remaining_enis, resources, servers, subnets, uninstall,
 };
 
 /// The name under which the servers know this operator's stream of Kubernetes state.
@@ -123,7 +123,7 @@ async fn compete(
         lost = candidate.hold(token) => Err(lost),
         ended = Box::pin(tasks_with_berth) => ended,
         never = Box::pin(servers::run(arguments, kubernetes, runner)) => match never {},
-        never = data_path::delete_leftovers(arguments, kubernetes, runner) => match never {},
+        never = uninstall::delete_leftovers(arguments, kubernetes, runner) => match never {},
         never = optional(network.as_mut().map(|network| network.keep(runner))) => match never {},
         never = Box::pin(blocking_webhooks::report(kubernetes, namespace, runner)), if arguments.chart.network.is_some() => match never {},
         never = relist => match never {},

@@ -81,10 +81,12 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-client",
             "berth-disks",
             "berth-listener",
+            "berth-operator-node",
             "berth-proto",
             "berth-telemetry",
         ],
     ),
+    ("berth-operator-node", &["berth-client", "berth-proto"]),
     (
         "berthd",
         &[

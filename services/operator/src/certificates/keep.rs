@@ -13,7 +13,7 @@ use super::secrets::{Authorities, Data, Secrets, identity, keep, set};
 use super::signer::Signer;
 use super::trouble::Trouble;
 use crate::clock;
-use crate::files::OwnFiles;
+use crate::own_files::OwnFiles;
 use crate::runner::Runner;
 
 /// The lifetime of the servers' and the operator's certificates. They are renewed after two thirds
@@ -199,7 +199,7 @@ pub fn renew_files(
     files.trust(&authority.pem)?;
     match files.identity().standing(subject, &authority.pem) {
         Standing::Good => Ok(()),
-        _ => files.write(&authority.issue(subject, LIVES)?),
+        _ => Ok(files.write(&authority.issue(subject, LIVES)?)?),
     }
 }
 

@@ -22,9 +22,10 @@ use super::authority::{Identity, Standing, Subject, standing_by_dates};
 use super::trouble::Trouble;
 use super::verdict::{SIGNER, has, issued};
 use crate::failure::{Failure, within};
-use crate::files::{OwnFiles, read};
+use crate::own_files::OwnFiles;
 use crate::pauses::Pauses;
 use crate::{Error, chain, clock, cluster};
+use berth_operator_node::files::read;
 
 /// How often the certificate files are checked. This is also the timeout of a revocation check.
 const LOOK_EVERY: Duration = Duration::from_secs(5);

@@ -1,7 +1,7 @@
 //! Defines the errors that can occur while issuing or requesting a certificate. Callers retry after
 //! them.
 
-use std::path::PathBuf;
+use berth_operator_node::files::WriteError;
 
 use crate::failure::Failure;
 
@@ -25,11 +25,8 @@ pub enum Trouble {
     Provided { name: String, reason: String },
     #[error("cannot generate a certificate")]
     Signing(#[from] rcgen::Error),
-    #[error("cannot write {}", path.display())]
-    File {
-        path: PathBuf,
-        source: std::io::Error,
-    },
+    #[error(transparent)]
+    File(#[from] WriteError),
     #[error(
         "the new certificate has expired or is not valid yet, so the old one stays; correct the clock of this node or of berth-operator's"
     )]

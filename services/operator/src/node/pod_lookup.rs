@@ -23,11 +23,11 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::Node;
 use crate::failure::{Failure, NOT_FOUND, within};
 use crate::objects::{NetworkPolicy, Object, Pod};
 use crate::pauses::Pauses;
 use crate::{chain, cluster};
+use berth_operator_node::Node;
 
 /// The file mode of the lookup sockets, which lets only their owner connect.
 const OWNER_ONLY: u32 = 0o600;

@@ -20,7 +20,7 @@ use super::{Settings, admission, elsewhere};
 use crate::arguments::Arguments;
 use crate::certificates::{Secrets, Subject, renew_files};
 use crate::failure::within;
-use crate::files::OwnFiles;
+use crate::own_files::OwnFiles;
 
 /// The name of the webhook's Service and of its MutatingWebhookConfiguration.
 const NAME: &str = "berth-admission";

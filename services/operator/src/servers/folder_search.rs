@@ -21,10 +21,11 @@ use tokio::time::Instant;
 use super::apis::{Apis, save};
 use super::hosts::CONFIG_MAP;
 use crate::arguments::Arguments;
+use crate::cluster;
 use crate::events::{named, warning};
 use crate::failure::{CONFLICT, FORBIDDEN, Failure, within};
 use crate::runner::{Runner, TaskError};
-use crate::{cluster, files};
+use berth_operator_node::files;
 
 /// Set by the operator on the ConfigMap berth-hosts to ask the nodes which folders with server data
 /// they have. The events with which the nodes answer have it as a label, and as an annotation that

@@ -13,9 +13,9 @@ use tokio::time::timeout;
 use super::hosts::{CONFIG_MAP, text};
 use crate::arguments::Arguments;
 use crate::cache::Cache;
-use crate::certificates::Trouble;
+use crate::cluster;
 use crate::runner::{Runner, TaskError};
-use crate::{cluster, files};
+use berth_operator_node::files::{self, WriteError};
 
 /// The timeout of the ConfigMap watch. It is long to limit the load on the API server, because
 /// every node has such a watch.
@@ -48,7 +48,7 @@ pub async fn watch_config_map(
     arguments: &Arguments,
     namespace: Option<&str>,
     name: &str,
-    copy: impl Fn(&ConfigMap) -> Result<(), Trouble>,
+    copy: impl Fn(&ConfigMap) -> Result<(), WriteError>,
 ) -> Infallible {
     let runner = Runner::new();
     let follow = async || -> Result<(), TaskError> {

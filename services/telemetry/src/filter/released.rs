@@ -62,6 +62,12 @@ const MOVED: &[(&str, &str)] = &[
     ("berth_datapath::own_source", "berth_datapath::features::own_source"),
     ("berth_datapath::services", "berth_datapath::features::services"),
     ("berth_datapath::speakers", "berth_datapath::features::speakers"),
+    ("berth_operator::data_path::cleanup", "berth_operator::uninstall::cleanup"),
+    ("berth_operator::data_path::leftovers", "berth_operator::uninstall::leftovers"),
+    ("berth_operator::data_path::mounts", "berth_operator_node::data_path::mounts"),
+    ("berth_operator::data_path::wait", "berth_operator::uninstall::wait"),
+    ("berth_operator::node::install", "berth_operator_node::install"),
+    ("berth_operator::node::installer", "berth_operator_node::installer"),
 ];
 
 /// Extends a log filter: for each directive that uses an old module path, adds one with the current

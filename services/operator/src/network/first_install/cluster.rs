@@ -16,9 +16,9 @@ use serde::de::DeserializeOwned;
 use super::{AGENTS, Subnet};
 use crate::failure::{Failure, within};
 use crate::network::{other_network, service_cidrs, surroundings};
-use crate::node::network_probe::Survey;
 use crate::resources::{Kind, Resources};
 use crate::subnets::is_managed;
+use berth_operator_node::network_probe::Survey;
 
 /// The name of the agents' init container that reports on its node's existing network.
 const SURVEY: &str = "survey";

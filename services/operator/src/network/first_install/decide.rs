@@ -9,7 +9,7 @@ use kube::ResourceExt;
 
 use super::cluster::{Cluster, networks};
 use super::{Subnet, neighbours};
-use crate::node::network_probe::{PORTS, Survey};
+use berth_operator_node::network_probe::{PORTS, Survey};
 
 /// The default name and zone of a subnet, the same as in the Helm chart.
 pub const NAME: &str = "pods";

@@ -7,7 +7,7 @@ use super::cluster::{Cluster, networks};
 use super::decide::{Doubt, decide};
 use super::{Subnet, chosen_values};
 use crate::network::plan;
-use crate::node::network_probe::Survey;
+use berth_operator_node::network_probe::Survey;
 
 /// Two nodes with this main plugin.
 fn cluster(plugin: &str) -> Cluster {

@@ -16,13 +16,14 @@ use kube::{Resource, ResourceExt};
 use tokio::sync::watch;
 
 use crate::arguments::Arguments;
+use crate::cluster;
 use crate::events::{warn_once, warning};
 use crate::failure::{Failure, within};
 use crate::runner::{Runner, TaskError};
 use crate::servers::apis::{Apis, save};
 use crate::servers::hosts::CONFIG_MAP;
 use crate::servers::snapshot::Timers;
-use crate::{cluster, files};
+use berth_operator_node::files;
 
 /// Set by the operator on the ConfigMap berth-hosts before a rebuild. It names the event that a
 /// node creates to object to the rebuild, for example if its agent still reaches a leader.

@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::process::{CommandExt, parent_id};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
@@ -11,7 +11,6 @@ use rustix::mount::{MountFlags, mount, mount_bind};
 use tracing::warn;
 
 use super::DataPath;
-use crate::Error;
 
 const HOST_MACHINE_ID: &str = "/host/etc/machine-id";
 /// The path of the host's /sys/fs/bpf in the container. The 0.4.0 chart mounts its parent with
@@ -27,9 +26,17 @@ const CGROUP_ROOT: &str = "/host/cgroup";
 const BPF_FS_MAGIC: u32 = 0xcafe_4a11;
 const CGROUP2_SUPER_MAGIC: u32 = 0x6367_7270;
 
+/// A program could not be started in place of this process.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot run {} (check its name and PATH)", program.display())]
+pub struct ExecError {
+    program: PathBuf,
+    source: io::Error,
+}
+
 /// Prepares the container and execs the agent. Returns only if the exec fails. A failed mount is
 /// just logged, because the agent then falls back to kernel routing and reports the problem.
-pub fn run_agent(data_path: &DataPath) -> Error {
+pub fn run_agent(data_path: &DataPath) -> ExecError {
     if let Err(error) = copy_machine_id() {
         warn!(%error, "cannot pass the node's /etc/machine-id on to the agent; check that the container's /etc is writable");
     }
@@ -41,7 +48,7 @@ pub fn run_agent(data_path: &DataPath) -> Error {
 
 /// Mounts a bpffs and cgroup v2, then execs `program`. This replaces [`run_agent`] for the 0.4.0
 /// chart, which has no `prepare-node` init container.
-pub fn mount_and_run(program: &OsString, arguments: &[OsString]) -> Error {
+pub fn mount_and_run(program: &OsString, arguments: &[OsString]) -> ExecError {
     if !is_bpf(HOST_BPF)
         && let Err(error) = mount_bpf(HOST_BPF)
     {
@@ -51,8 +58,8 @@ pub fn mount_and_run(program: &OsString, arguments: &[OsString]) -> Error {
     run(Command::new(program).args(arguments))
 }
 
-fn run(command: &mut Command) -> Error {
-    Error::Program {
+fn run(command: &mut Command) -> ExecError {
+    ExecError {
         program: command.get_program().into(),
         source: command.exec(),
     }

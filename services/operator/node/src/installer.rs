@@ -12,7 +12,7 @@ use super::folders::{self, Folders};
 use super::foreign;
 use super::install::{Installation, Obstacle, PLUGIN};
 use super::runtime::{self, Runtime};
-use crate::chain;
+use berth_client::chain;
 
 /// The pause between rounds after a successful install, and so the longest delay before a changed
 /// configuration is installed.

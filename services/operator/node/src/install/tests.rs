@@ -6,8 +6,8 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::{Folders, Installation, Node, PLUGIN, read_json};
-use crate::node::folders::Source;
-use crate::node::runtime::Runtime;
+use crate::folders::Source;
+use crate::runtime::Runtime;
 
 async fn install(installation: &Installation) -> Result<(), String> {
     install_in(installation, &Folders::choose(&installation.node, None)).await

@@ -5,53 +5,19 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::certificates::{Identity, Trouble};
+/// The mode of a file that every user may read.
+pub const PUBLIC: u32 = 0o644;
 
-/// The mode of files that every user may read.
-const PUBLIC: u32 = 0o644;
-/// The mode of private keys, which only their owner may read.
-const SECRET: u32 = 0o600;
-
-/// The paths of a program's TLS files: its CA bundle, certificate and private key.
-#[derive(Clone, Debug)]
-pub struct OwnFiles {
-    /// The bundle of CAs that signed this certificate and the servers' certificates.
-    pub authority: PathBuf,
-    pub certificate: PathBuf,
-    pub key: PathBuf,
-}
-
-// === impl OwnFiles ===
-
-impl OwnFiles {
-    /// Reads the certificate and key. A missing file is read as an empty string.
-    pub fn identity(&self) -> Identity {
-        Identity {
-            certificate: read(&self.certificate),
-            key: read(&self.key),
-        }
-    }
-
-    /// Reads the bundle of trusted CAs. Returns an empty string if the file is missing.
-    pub fn trusted(&self) -> String {
-        read(&self.authority)
-    }
-
-    /// Replaces the key, and then the certificate. The two files briefly do not match. During that
-    /// time, a running program keeps its old pair and a starting program waits.
-    pub fn write(&self, identity: &Identity) -> Result<(), Trouble> {
-        replace(&self.key, identity.key.as_bytes(), SECRET)?;
-        replace(&self.certificate, identity.certificate.as_bytes(), PUBLIC)
-    }
-
-    /// Writes the bundle of trusted CAs, unless the file already has these contents.
-    pub fn trust(&self, authority: &str) -> Result<(), Trouble> {
-        update(&self.authority, authority)
-    }
+/// A file could not be written.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write {}", path.display())]
+pub struct WriteError {
+    path: PathBuf,
+    source: io::Error,
 }
 
 /// Atomically replaces a world-readable file, unless it already contains `text`.
-pub fn update(path: &Path, text: &str) -> Result<(), Trouble> {
+pub fn update(path: &Path, text: &str) -> Result<(), WriteError> {
     if fs::read_to_string(path).is_ok_and(|there| there == text) {
         return Ok(());
     }
@@ -70,8 +36,8 @@ pub fn read_json(path: &Path) -> serde_json::Value {
 }
 
 /// Atomically replaces a file, and creates its folder if necessary.
-pub fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), Trouble> {
-    put(path, content, mode).map_err(|source| Trouble::File {
+pub fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), WriteError> {
+    put(path, content, mode).map_err(|source| WriteError {
         path: path.to_owned(),
         source,
     })

@@ -9,8 +9,7 @@ use serde_json::Value;
 
 use super::runtime::Runtime;
 use super::{Node, conflist};
-use crate::certificates::Trouble;
-use crate::files::{self, read_json};
+use crate::files::{self, WriteError, read_json};
 
 const BIN_DIR: &str = "/opt/cni/bin";
 /// The file that lists Berth's installed files on this node, one path per line, for
@@ -105,7 +104,7 @@ impl Folders {
 
 /// Adds `paths` to the node's list of installed files. Symlinks in their folders are resolved
 /// first, because the clean-up accesses the node's root from inside a container.
-pub fn record(paths: &[PathBuf]) -> Result<(), Trouble> {
+pub fn record(paths: &[PathBuf]) -> Result<(), WriteError> {
     let list = Path::new(INSTALLED);
     let mut lines = BTreeSet::from_iter(files::read(list).lines().map(|line| format!("{line}\n")));
     let resolve = |path: &PathBuf| {

@@ -372,7 +372,7 @@ fn put(path: &Path, content: &[u8], mode: u32) -> Result<(), String> {
     replace(path, content, mode).map_err(|trouble| {
         format!(
             "{}; make that folder writable, or let the runtime read another",
-            crate::chain(&trouble)
+            berth_client::chain(&trouble)
         )
     })?;
     info!(file = %path.display(), "installed");

@@ -63,7 +63,7 @@ pub async fn run(node: &Node) -> io::Result<()> {
         // back to the default folders could miss a running network.
         Some(socket) => runtime::ask(&socket)
             .await
-            .map_err(|error| io::Error::other(crate::chain(&*error)))?,
+            .map_err(|error| io::Error::other(berth_client::chain(&*error)))?,
         None => None,
     };
     let folders = Folders::choose(node, runtime.as_ref());

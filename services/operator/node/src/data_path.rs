@@ -1,18 +1,13 @@
 //! Helper commands that the Helm chart runs around the agent. They set up mounts before the agent
 //! starts, and order the steps of `helm uninstall`.
 
-mod cleanup;
-mod leftovers;
 mod mounts;
 mod prepare;
-mod wait;
 
 use clap::Args;
 
-pub(crate) use leftovers::delete_leftovers;
-pub use mounts::{mount_and_run, run_agent};
+pub use mounts::{ExecError, mount_and_run, run_agent};
 pub use prepare::prepare_node;
-pub use wait::{Awaited, wait};
 
 /// The agent's options that determine which data path it uses.
 #[derive(Clone, Debug, Args)]
@@ -33,7 +28,7 @@ impl DataPath {
         self.chosen.as_deref().unwrap_or(&self.recorded)
     }
 
-    pub(crate) fn uses_v2(&self) -> bool {
+    pub fn uses_v2(&self) -> bool {
         let name = self.name().to_lowercase();
         name == "v2" || name == "auto" && !self.ipam_only
     }
