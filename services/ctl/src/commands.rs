@@ -13,21 +13,19 @@ mod console;
 pub mod context;
 mod denials;
 mod eni;
-mod enrich;
 mod facts;
 mod finding;
 mod flows;
 mod forecast;
 mod history;
+mod holder_options;
 mod holdings;
 mod identity;
-mod import;
 mod job;
 mod login;
 mod member;
 mod node;
 mod offline;
-mod options;
 mod plan;
 mod policy;
 mod pool;
@@ -48,11 +46,11 @@ mod whohas;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use crate::connection::Connection;
-use crate::error::Error;
-use crate::output::listing;
-use crate::output::{Document, Format};
-use crate::session::Session;
+use berthctl_common::connection::Connection;
+use berthctl_common::error::Error;
+use berthctl_common::output::listing;
+use berthctl_common::output::{Document, Format};
+use berthctl_common::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -174,7 +172,7 @@ pub enum Noun {
     /// Show who has an address or the addresses of a CIDR, now or at a past time
     Whohas(whohas::WhoHas),
     /// Add to each line of a log the pods that had its addresses at that line's time
-    Enrich(enrich::Enrich),
+    Enrich(berthctl_enrich::Enrich),
     /// Work out whether NetworkPolicies allow a connection, and by which rule; sends no packet
     Trace(trace::Trace),
     /// List who called whom, on which port, how often, and with which verdict
@@ -222,7 +220,7 @@ pub enum Noun {
     Facts(facts::Command),
     /// Import addresses from a spreadsheet, or from the IPAM plugin that running pods use
     #[command(subcommand)]
-    Import(import::Command),
+    Import(berthctl_import::Command),
     /// Get an administrator's certificate through Kubernetes
     Login(login::Login),
     /// Revoke or restore a client certificate, or all certificates with a given name

@@ -2,10 +2,7 @@
 //! plugins are used.
 
 pub mod drift_warning;
-pub mod json;
-pub mod kubectl;
 pub mod node;
-pub mod objects;
 pub mod plugin;
 pub mod port_forward;
 pub mod server_pod;

@@ -14,15 +14,10 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod commands;
-mod connection;
-mod error;
 mod help;
 mod kubernetes;
-mod output;
-mod session;
 #[cfg(test)]
 mod tests;
-mod time;
 mod typed;
 
 use std::process::ExitCode;
@@ -31,15 +26,15 @@ use std::time::Duration;
 use crate::commands::version::Version;
 use crate::commands::{Arguments, Noun};
 use crate::commands::{completion, context};
-use crate::error::Error;
 use crate::kubernetes::{plugin, server_pod, stranded};
-use crate::output::listing::Listing;
-use crate::output::pager;
-use crate::output::{Document, Format, note_left_out};
-use crate::session::Session;
-use crate::time::zone;
 use crate::typed::Typed;
 use berth_conventions::output::note;
+use berthctl_common::error::Error;
+use berthctl_common::output::listing::Listing;
+use berthctl_common::output::pager;
+use berthctl_common::output::{Document, Format, note_left_out};
+use berthctl_common::session::Session;
+use berthctl_common::time::zone;
 use clap::{ArgMatches, FromArgMatches};
 
 // Use mimalloc, because `berthctl enrich` spends a quarter of its time in the allocator with

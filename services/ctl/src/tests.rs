@@ -1,5 +1,4 @@
 //! Tests that span all commands. Those that run the program are in the crate's `tests` folder.
 
-pub mod fuzz;
 mod readme;
 mod rendering;

@@ -12,7 +12,7 @@ use berth_proto::v1::RefusalCode;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 
-use crate::error::Error;
+use berthctl_common::error::Error;
 
 /// Maps API fields to the arguments that set them under a different name. Each field is written as
 /// [`plain`] returns it. An alias is only used if no argument with the field's own name was given.

@@ -63,6 +63,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-telemetry",
             // Only its tests.
             "berth-cloud-sim",
+            "berth-testkit-fuzz",
         ],
     ),
     (
@@ -240,11 +241,12 @@ pub fn between_members(tree: &Tree) -> Vec<String> {
     checked.flat_map(forbidden).collect()
 }
 
-/// The server's crates share one row. Among themselves they form a chain, which cargo keeps from becoming a cycle.
+/// Returns the package's row in [`ARROWS`]. The crates of `berthd` share one row, and so do those
+/// of `berthctl`. Cargo itself refuses a cycle among them.
 fn row(package: &str) -> &str {
-    match package.starts_with("berthd-") {
-        true => "berthd",
-        false => package,
+    match package.split_once('-') {
+        Some((program @ ("berthd" | "berthctl"), _)) => program,
+        _ => package,
     }
 }
 

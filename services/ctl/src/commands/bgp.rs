@@ -6,13 +6,13 @@ mod values;
 use berth_proto::v1;
 use clap::Subcommand;
 
-use crate::commands::options::change::Change;
-use crate::commands::options::freshness::Freshness;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::List;
-use crate::output::view::removal::Done;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::List;
+use berthctl_common::output::view::removal::Done;
+use berthctl_common::session::Session;
 
 const SESSIONS: &str = "\
 Examples:

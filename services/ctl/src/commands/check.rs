@@ -14,11 +14,11 @@ use berth_client::Client;
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::change::Change;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
-use crate::time;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
+use berthctl_common::time;
 
 const EXAMPLES: &str = "\
 Examples:

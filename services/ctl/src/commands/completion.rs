@@ -11,9 +11,9 @@ use serde::Serialize;
 
 use crate::commands::context::{self, Contexts};
 use crate::commands::{self, Arguments};
-use crate::error::Error;
-use crate::output::{Document, Format, render};
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::{Document, Format, render};
+use berthctl_common::session::Session;
 
 const VARIABLE: &str = "BERTH_COMPLETE";
 const NOUNS: [&str; 12] = [
@@ -154,7 +154,7 @@ async fn names(noun: &str, typed: &str) -> Option<Vec<String>> {
         Some((namespace, _)) => {
             let request = v1::ListAllocationsRequest {
                 namespace: namespace.into(),
-                page_size: crate::session::PAGE_SIZE,
+                page_size: berthctl_common::session::PAGE_SIZE,
                 ..Default::default()
             };
             render(

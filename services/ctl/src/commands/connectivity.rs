@@ -17,10 +17,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 use crate::commands::connectivity::report::Report;
-use crate::error::Error;
-use crate::kubernetes::kubectl::Kubectl;
-use crate::output::Document;
-use crate::time;
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::kubectl::Kubectl;
+use berthctl_common::output::Document;
+use berthctl_common::time;
 use cluster::Cluster;
 use paths::Path;
 use workload::Workload;

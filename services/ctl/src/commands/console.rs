@@ -13,9 +13,9 @@ use berth_listener::{Listener, Port, serve_http};
 use clap::Args;
 use tonic::Status;
 
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 /// Serve the web console on this machine, using your credentials
 #[derive(Debug, Args)]

@@ -6,13 +6,13 @@ pub(crate) use berth_context::Contexts;
 use clap::{ArgMatches, Subcommand};
 use serde::Serialize;
 
-use crate::connection::Connection;
-use crate::error::Error;
 use crate::kubernetes::plugin;
-use crate::output::view::{Item, List};
-use crate::output::{Document, Format};
-use crate::session::Session;
-use crate::time::zone::Source;
+use berthctl_common::connection::Connection;
+use berthctl_common::error::Error;
+use berthctl_common::output::view::{Item, List};
+use berthctl_common::output::{Document, Format};
+use berthctl_common::session::Session;
+use berthctl_common::time::zone::Source;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -5,10 +5,10 @@ use berth_proto::v1;
 use clap::Args;
 
 use crate::commands::allocation::pod::PodName;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::network_policy::DenialList;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::network_policy::DenialList;
+use berthctl_common::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -6,9 +6,9 @@ mod list;
 
 use clap::Subcommand;
 
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 /// The subcommands of `berthctl eni`.
 #[derive(Debug, Subcommand)]

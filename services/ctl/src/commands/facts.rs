@@ -7,9 +7,9 @@ mod report;
 
 use clap::Subcommand;
 
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 /// The subcommands of `berthctl facts`.
 #[derive(Debug, Subcommand)]

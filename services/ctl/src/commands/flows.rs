@@ -5,15 +5,15 @@ mod watch;
 use berth_proto::v1;
 use clap::{Args, ValueEnum};
 
+use crate::commands::holder_options::{not_empty, place_subject};
 use crate::commands::holdings::pages;
-use crate::commands::options::holders::{not_empty, place_subject};
-use crate::commands::options::period::Period;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::pieces::Printed;
-use crate::output::view::flow;
-use crate::session::Session;
-use crate::time::{self, Moment};
+use berthctl_common::error::{Error, is_unknown_call};
+use berthctl_common::options::period::Period;
+use berthctl_common::output::Document;
+use berthctl_common::output::pieces::Printed;
+use berthctl_common::output::view::flow;
+use berthctl_common::session::Session;
+use berthctl_common::time::{self, Moment};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -87,7 +87,7 @@ impl Flows {
             .await
             .map_err(Error::from)
         {
-            Err(error) if pages::is_unknown_call(&error) => {
+            Err(error) if is_unknown_call(&error) => {
                 return Err(Error::with_remedy(
                     "the server runs an older release, which has no flows",
                     "upgrade Berth",

@@ -4,12 +4,12 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::freshness::Freshness;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::List;
-use crate::session::Session;
-use crate::time::zone;
+use berthctl_common::error::Error;
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::List;
+use berthctl_common::session::Session;
+use berthctl_common::time::zone;
 
 const EXAMPLES: &str = "\
 Examples:

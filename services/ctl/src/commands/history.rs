@@ -14,13 +14,13 @@ use berth_proto::v1::list_history_request::Subject;
 use clap::Args;
 
 use crate::commands::allocation::pod::PodName;
-use crate::commands::options::freshness::Freshness;
-use crate::commands::options::holders::{Holders, not_empty};
-use crate::commands::options::period::Period;
-use crate::error::Error;
-use crate::output::{Document, Format};
-use crate::session::{PAGE_SIZE, Session};
-use crate::time::{self, Moment};
+use crate::commands::holder_options::{Holders, not_empty};
+use berthctl_common::error::Error;
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::options::period::Period;
+use berthctl_common::output::{Document, Format};
+use berthctl_common::session::{PAGE_SIZE, Session};
+use berthctl_common::time::{self, Moment};
 use pages::Pages;
 use standing::Standing;
 

@@ -7,15 +7,15 @@ use berth_conventions::output::note;
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::freshness::Freshness;
-use crate::commands::options::holders::{Holders, holdings_request};
-use crate::commands::options::period::Period;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::pieces::{Printed, Writer, note_interruption};
-use crate::output::view::holding;
-use crate::session::Session;
-use crate::time::{self, Moment};
+use crate::commands::holder_options::{Holders, holdings_request};
+use berthctl_common::error::{Error, is_unknown_call};
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::options::period::Period;
+use berthctl_common::output::Document;
+use berthctl_common::output::pieces::{Printed, Writer, note_interruption};
+use berthctl_common::output::view::holding;
+use berthctl_common::session::Session;
+use berthctl_common::time::{self, Moment};
 use pages::Pages;
 
 /// The maximum number of rows that are sorted before printing. A longer result is printed unsorted,
@@ -122,7 +122,7 @@ async fn read(
     answer: &mut holding::Holdings,
 ) -> Result<usize, Error> {
     let page = match pages.next().await.map_err(Error::from) {
-        Err(error) if pages::is_unknown_call(&error) => {
+        Err(error) if is_unknown_call(&error) => {
             return Err(Error::with_remedy(
                 "the server runs an older release, which cannot list holdings",
                 "upgrade the servers, or use `berthctl whohas --at` and `berthctl history`",

@@ -4,12 +4,12 @@
 use berth_proto::v1;
 use clap::{Args, Subcommand};
 
-use crate::commands::options::change::Change;
-use crate::commands::options::freshness::Freshness;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::List;
-use crate::session::{PAGE_SIZE, Session};
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::List;
+use berthctl_common::session::{PAGE_SIZE, Session};
 
 /// The subcommands of `berthctl identity`.
 #[derive(Debug, Subcommand)]

@@ -10,13 +10,13 @@ use clap::Args;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use serde_json::{Value, json};
 
-use crate::error::Error;
-use crate::kubernetes::json::{items, text};
-use crate::kubernetes::kubectl::Kubectl;
 use crate::kubernetes::port_forward;
-use crate::output::Document;
-use crate::output::view::login::LoggedIn;
-use crate::time;
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::{items, text};
+use berthctl_common::kubernetes::kubectl::Kubectl;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::login::LoggedIn;
+use berthctl_common::time;
 
 const EXAMPLES: &str = "\
 Examples:

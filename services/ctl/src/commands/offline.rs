@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use crate::error::Error;
-use crate::output::{Document, Format};
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::{Document, Format};
+use berthctl_common::session::Session;
 
 /// Replaces this process with `berthd VERB ARGUMENTS`. Returns only on failure.
 ///

@@ -25,11 +25,11 @@ use std::time::{Duration, Instant};
 use berth_conventions::output::note;
 use clap::Args;
 
-use crate::connection::Connection;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::rebuild::Plan;
-use crate::time;
+use berthctl_common::connection::Connection;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::rebuild::Plan;
+use berthctl_common::time;
 use servers::{Progress, Servers};
 use task::Task;
 
@@ -50,7 +50,7 @@ pub struct Options {
     #[arg(short, long)]
     pub yes: bool,
     /// The reason, up to 256 bytes; recorded in the history
-    #[arg(long, value_name = "TEXT", value_parser = crate::commands::options::change::reason)]
+    #[arg(long, value_name = "TEXT", value_parser = berthctl_common::options::change::reason)]
     pub reason: Option<String>,
     /// Confirm that every machine that runs this cluster's pods is a Node in Kubernetes. New pods
     /// get no addresses until this is confirmed
@@ -88,7 +88,7 @@ impl Options {
     }
 
     fn reason(&self) -> String {
-        let change = crate::commands::options::change::Change {
+        let change = berthctl_common::options::change::Change {
             reason: self.reason.clone(),
             request_id: None,
         };

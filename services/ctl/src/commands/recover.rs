@@ -11,10 +11,10 @@ mod take_over;
 use clap::{Args, Subcommand};
 
 use crate::commands::rebuild;
-use crate::connection::Connection;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::connection::Connection;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -8,12 +8,12 @@ use clap::Args;
 
 use crate::commands::check::Replicas;
 use crate::commands::denials::subject;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view;
-use crate::output::view::refusal::RefusalList;
-use crate::session::Session;
-use crate::time::{self, Moment};
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view;
+use berthctl_common::output::view::refusal::RefusalList;
+use berthctl_common::session::Session;
+use berthctl_common::time::{self, Moment};
 
 const EXAMPLES: &str = "\
 Examples:

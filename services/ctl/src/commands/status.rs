@@ -3,10 +3,10 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::status::Overview;
-use crate::session::{PAGE_SIZE, Session};
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::status::Overview;
+use berthctl_common::session::{PAGE_SIZE, Session};
 
 const EXAMPLES: &str = "\
 Examples:

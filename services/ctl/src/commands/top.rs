@@ -4,11 +4,11 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::freshness::Freshness;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::{List, if_any};
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::{List, if_any};
+use berthctl_common::session::Session;
 
 /// Show which namespaces, nodes or vSwitches use the most addresses
 #[derive(Debug, Args)]

@@ -5,9 +5,9 @@ use std::str::FromStr;
 use berth_proto::v1::{self, IpProtocol};
 use clap::Args;
 
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:

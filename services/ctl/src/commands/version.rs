@@ -7,10 +7,10 @@ mod show;
 
 use clap::{Args, Subcommand};
 
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::releases::Releases;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::releases::Releases;
+use berthctl_common::session::Session;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berthctl version -o json")]

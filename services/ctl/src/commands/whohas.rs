@@ -8,14 +8,14 @@ use std::net::SocketAddr;
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::freshness::Freshness;
-use crate::commands::options::peer::Peer;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::holder::Holder;
-use crate::output::view::holders::Holders;
-use crate::session::Session;
-use crate::time::{self, Moment};
+use berthctl_common::error::Error;
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::options::peer::Peer;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::holder::Holder;
+use berthctl_common::output::view::holders::Holders;
+use berthctl_common::session::Session;
+use berthctl_common::time::{self, Moment};
 
 /// The tolerance for clock differences when matching recorded connections. It equals the default
 /// `--margin` of `berthctl enrich`.

@@ -7,9 +7,9 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use serde_json::Value;
 
-use crate::connection::Connection;
-use crate::kubernetes::json::items;
-use crate::kubernetes::kubectl::Kubectl;
+use berthctl_common::connection::Connection;
+use berthctl_common::kubernetes::json::items;
+use berthctl_common::kubernetes::kubectl::Kubectl;
 
 /// Pairs each command that changes a setting with the kind of Kubernetes object that may declare
 /// that setting.

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use serde_json::Value;
 
-use super::json::{address, condition, items, name, text};
-use super::kubectl::Kubectl;
-use crate::error::Error;
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::{address, condition, items, name, text};
+use berthctl_common::kubernetes::kubectl::Kubectl;
 
 pub const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";

@@ -8,9 +8,9 @@ use berth_context::Files;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 
-use crate::connection::Connection;
-use crate::error::Error;
 use crate::kubernetes::port_forward::PortForwards;
+use berthctl_common::connection::Connection;
+use berthctl_common::error::Error;
 
 const FILE: &str = "kubectl-berth";
 /// The plugin's name as users type it, which is shown in the help.

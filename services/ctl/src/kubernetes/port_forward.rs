@@ -8,9 +8,9 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::error::Error;
-use crate::kubernetes::json::items;
-use crate::kubernetes::kubectl::Kubectl;
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::items;
+use berthctl_common::kubernetes::kubectl::Kubectl;
 
 /// The port on which the servers accept clients.
 const PORT: &str = ":7400";

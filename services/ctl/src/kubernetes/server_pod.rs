@@ -12,10 +12,10 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use serde_json::Value;
 
-use super::json::{condition, items, name, text};
-use super::kubectl::Kubectl;
 use super::plugin;
-use crate::error::Error;
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::{condition, items, name, text};
+use berthctl_common::kubernetes::kubectl::Kubectl;
 
 const SERVERS: &str = "--selector=app.kubernetes.io/name=berth,app.kubernetes.io/component=server";
 /// The message that `kubectl exec` prints to stderr if the remote command ran but failed.

@@ -5,12 +5,12 @@ use berth_disks::published::{CONFIG_MAP, WAITING};
 use clap::ArgMatches;
 use serde_json::Value;
 
-use super::json::{condition, items, name, text};
-use super::kubectl::Kubectl;
 use super::node::{HOSTNAME_LABEL, Node};
 use super::plugin;
 use super::server_pod::{namespace, servers};
-use crate::error::Error;
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::{condition, items, name, text};
+use berthctl_common::kubernetes::kubectl::Kubectl;
 
 /// Returns the reason why `kubectl berth status` or `check` found no leader, if Kubernetes shows
 /// one. Returns `None` if the user may not list nodes and volumes, so that the command's own error

@@ -7,7 +7,7 @@ mod makers;
 use std::fs;
 use std::path::PathBuf;
 
-use crate::output::{Document, Format, render};
+use berthctl_common::output::{Document, Format, render};
 
 fn compare(name: &str, document: &dyn Document) {
     let text = render(document, Format::Table).expect("renders");

@@ -132,7 +132,10 @@ fn an_oversized_xls_is_refused() {
         ("far-cell", "4 million cells"),
         ("repeated-text", "256 MiB"),
     ] {
-        let path = format!("{}/tests/workbooks/{file}.xls", env!("CARGO_MANIFEST_DIR"));
+        let path = format!(
+            "{}/import/tests/workbooks/{file}.xls",
+            env!("CARGO_MANIFEST_DIR")
+        );
         let said = text(&super::run(&["http://127.0.0.1:1"], &["import", "csv", &path]).stderr);
         assert!(said.contains(limit), "{said}");
     }

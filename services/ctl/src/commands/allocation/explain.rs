@@ -7,11 +7,11 @@ use clap::Args;
 
 use super::list::all_pages;
 use super::pod::PodName;
-use crate::commands::options::freshness::Freshness;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::explanation::Explanation;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::explanation::Explanation;
+use berthctl_common::session::Session;
 
 /// Explain a pod's state: which addresses it has, what it is waiting for, and what to do
 #[derive(Debug, Args)]

@@ -5,10 +5,10 @@ use clap::Args;
 
 use super::list::all_pages;
 use super::pod::PodName;
-use crate::commands::options::freshness::Freshness;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::{PAGE_SIZE, Session};
+use berthctl_common::error::Error;
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::output::Document;
+use berthctl_common::session::{PAGE_SIZE, Session};
 
 /// Show one pod's allocations in detail
 #[derive(Debug, Args)]

@@ -7,12 +7,12 @@ use berth_proto::v1;
 use clap::Args;
 
 use super::values;
-use crate::commands::options::change::Change;
-use crate::commands::options::resettable::{Resettable, or_default};
-use crate::commands::options::{boolean, field_mask};
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::options::resettable::{Resettable, or_default};
+use berthctl_common::options::{boolean, field_mask};
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -9,7 +9,7 @@ use std::time::Duration;
 use berth_address::parse;
 use berth_conventions::input;
 
-use crate::error::Error;
+use berthctl_common::error::Error;
 
 /// The maximum number of bytes to read from stdin for a password, because a pipe may never end. It
 /// is far more than the longest password that the servers accept.

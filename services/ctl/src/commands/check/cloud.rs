@@ -3,9 +3,9 @@
 
 use berth_proto::v1;
 
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 /// Asks the leader to compare the ledger with its most recent scan of the cloud.
 pub(super) async fn compare(session: &Session) -> Result<Box<dyn Document>, Error> {

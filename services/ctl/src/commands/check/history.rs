@@ -4,9 +4,9 @@
 use berth_proto::v1;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::error::Error;
-use crate::output::view::check::HistoryCheck;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::view::check::HistoryCheck;
+use berthctl_common::session::Session;
 
 /// Verifies the history on each server. The servers are checked one at a time, because each check
 /// keeps a CPU core busy.

@@ -6,9 +6,9 @@ use berth_client::Client;
 use berth_proto::v1;
 
 use super::{Replicas, old_servers};
-use crate::error::Error;
-use crate::output::view::check::{BgpSessions, CheckReport, Observations};
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::view::check::{BgpSessions, CheckReport, Observations};
+use berthctl_common::session::Session;
 
 /// The maximum number of times that the servers are queried in order to see them all at the same
 /// log index. Under load, they are rarely at the same index at the same time.

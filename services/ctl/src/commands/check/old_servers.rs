@@ -3,9 +3,9 @@
 
 use berth_proto::v1;
 
-use crate::output::view::check::Observations;
-use crate::output::view::finding::sentence;
-use crate::session::{PAGE_SIZE, Session};
+use berthctl_common::output::view::check::Observations;
+use berthctl_common::output::view::finding::sentence;
+use berthctl_common::session::{PAGE_SIZE, Session};
 
 /// Records the errors that the old servers report in `seen`, and adds the parts that could not be
 /// compared to `listed`.

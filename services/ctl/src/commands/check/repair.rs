@@ -3,11 +3,11 @@
 
 use berth_proto::v1;
 
-use crate::commands::options::change::Change;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::check::{Mended, Repairs};
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::check::{Mended, Repairs};
+use berthctl_common::session::Session;
 
 /// Asks the server which repairs are needed, and applies each as a separate change unless `dry_run`
 /// is set. A refused repair is recorded in the result, and the remaining ones are still attempted.

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::error::Error;
-use crate::output::view::check::{Look, Watched};
-use crate::output::{self, Document};
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::view::check::{Look, Watched};
+use berthctl_common::output::{self, Document};
+use berthctl_common::session::Session;
 
 use super::{Replicas, observe};
 

@@ -5,10 +5,10 @@ use berth_proto::v1;
 use clap::Args;
 
 use crate::commands::allocation::pod::PodName;
-use crate::commands::options::change::Change;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -49,7 +49,7 @@ pub struct Create {
     #[arg(long = "security-group", value_name = "ID")]
     security_groups: Vec<String>,
     #[command(flatten)]
-    description: crate::commands::options::description::Description,
+    description: berthctl_common::options::description::Description,
     #[command(flatten)]
     change: Change,
 }

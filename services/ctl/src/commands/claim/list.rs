@@ -5,12 +5,12 @@ use std::time::Duration;
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::freshness::Freshness;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::List as Page;
-use crate::session::{PAGE_SIZE, Session};
-use crate::time;
+use berthctl_common::error::Error;
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::List as Page;
+use berthctl_common::session::{PAGE_SIZE, Session};
+use berthctl_common::time;
 
 const NONE_EXPIRES: &str = "no claim expires within the time given with --expiring; `berthctl claim list` shows all claims";
 

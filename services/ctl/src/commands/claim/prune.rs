@@ -8,13 +8,13 @@ use berth_proto::v1;
 use clap::Args;
 
 use super::list::all_pages;
-use crate::commands::options::change::{Change, reason};
 use crate::commands::rebuild::ask;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::List;
-use crate::output::view::claim::Orphan;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::{Change, reason};
+use berthctl_common::output::Document;
+use berthctl_common::output::view::List;
+use berthctl_common::output::view::claim::Orphan;
+use berthctl_common::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -3,10 +3,10 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::change::Change;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 /// Change a claim's description
 #[derive(Debug, Args)]
@@ -18,7 +18,7 @@ pub struct Set {
     #[arg(value_parser = super::name::parse)]
     name: String,
     /// A description, up to 256 bytes, shown by `whohas`; '' removes it
-    #[arg(long, value_name = "TEXT", value_parser = crate::commands::options::description::text)]
+    #[arg(long, value_name = "TEXT", value_parser = berthctl_common::options::description::text)]
     description: String,
     #[command(flatten)]
     change: Change,

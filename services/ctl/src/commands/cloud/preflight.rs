@@ -6,9 +6,9 @@ use berth_cloud::id::{CloudVSwitchId, InstanceId, RegionId, SecurityGroupId};
 use berth_cloud::preflight::{Question, look};
 use clap::Args;
 
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::preflight::Preflight as View;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::preflight::Preflight as View;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -7,11 +7,11 @@ use berth_proto::v1;
 use clap::Args;
 use serde::Serialize;
 
-use crate::commands::options::change::Change;
 use crate::commands::rebuild::ask;
-use crate::error::Error;
-use crate::output::{Document, table};
-use crate::session::{PAGE_SIZE, Session};
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::output::{Document, table};
+use berthctl_common::session::{PAGE_SIZE, Session};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -39,7 +39,7 @@ pub struct Release {
     #[arg(long)]
     undo: bool,
     /// How long to wait until the cloud shows none; the servers go on afterwards
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = crate::time::parse_distance)]
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = berthctl_common::time::parse_distance)]
     wait: Duration,
     #[command(flatten)]
     change: Change,

@@ -14,9 +14,9 @@ use clap::Args;
 use super::preflight::{instance, region, security_group, vswitch};
 use crate::commands::connectivity::interruption;
 use crate::commands::rebuild::ask;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::verification::{Planned, Verification};
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::verification::{Planned, Verification};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -8,10 +8,10 @@ use ipnet::IpNet;
 use serde_json::Value;
 
 use super::networks::Networks;
-use crate::error::Error;
-use crate::kubernetes::json::{address, items, text};
-use crate::kubernetes::kubectl::Kubectl;
 use crate::kubernetes::node::Node;
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::{address, items, text};
+use berthctl_common::kubernetes::kubectl::Kubectl;
 
 /// The nodes and settings of the Kubernetes cluster that the connectivity test uses. They are read
 /// once, when the test starts.

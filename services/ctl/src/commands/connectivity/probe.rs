@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 
-use crate::error::Error;
-use crate::output::Document;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
 
 /// The timeout for a single connection attempt, read or write.
 const STEP_TIMEOUT: Duration = Duration::from_secs(3);

@@ -3,9 +3,9 @@
 use serde::Serialize;
 
 use crate::commands::connectivity::paths::{self, Outcome, Path};
-use crate::output::Document;
-use crate::output::listing::Rows;
-use crate::output::table;
+use berthctl_common::output::Document;
+use berthctl_common::output::listing::Rows;
+use berthctl_common::output::table;
 
 const HEADER: &[&str] = &["RESULT", "FAMILY", "NAME", "NODE", "TARGET", "REASON"];
 

@@ -10,10 +10,10 @@ use super::cluster::Cluster;
 use super::networks::{NAMESPACE, Networks};
 use super::paths::{Addresses, Outcome, PORT, Path, Pod};
 use super::probe::Failures;
-use crate::error::Error;
-use crate::kubernetes::json::{address, items, text};
-use crate::kubernetes::kubectl::Kubectl;
 use crate::kubernetes::node::Node;
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::{address, items, text};
+use berthctl_common::kubernetes::kubectl::Kubectl;
 
 const NAME: &str = "berth-connectivity";
 /// The interval between checks of whether the test pods have started.

@@ -204,7 +204,7 @@ mod tests {
 
     use super::Line;
     use crate::commands::facts::lines::lines;
-    use crate::tests::fuzz::{mutated, seeded};
+    use berth_testkit_fuzz::{mutated, seeded};
 
     /// Promise: a line with a misspelt field is refused, never half understood.
     #[test]

@@ -13,10 +13,10 @@ use tokio::sync::mpsc;
 
 use super::line::Line;
 use super::lines;
-use crate::error::Error;
-use crate::output::view::facts::Reported;
-use crate::output::{Document, Format};
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::view::facts::Reported;
+use berthctl_common::output::{Document, Format};
+use berthctl_common::session::Session;
 
 const EXAMPLES: &str = r#"Each line of the input describes one object:
   {"kind":"namespace","name":"shop"}

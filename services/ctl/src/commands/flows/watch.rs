@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use berth_proto::v1;
 
-use crate::error::Error;
-use crate::output::view::flow::Flows;
-use crate::output::{Document, Format, note_left_out};
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::view::flow::Flows;
+use berthctl_common::output::{Document, Format, note_left_out};
+use berthctl_common::session::Session;
 
 /// The pause between two queries for new connections.
 const PAUSE: Duration = Duration::from_secs(2);

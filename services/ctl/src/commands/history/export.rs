@@ -6,10 +6,10 @@ use berth_conventions::output::note;
 use super::hints;
 use super::pages::Pages;
 use super::standing::Standing;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::pieces::{Printed, Writer, note_interruption};
-use crate::output::view::event::{BOOKKEEPING, Events};
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::pieces::{Printed, Writer, note_interruption};
+use berthctl_common::output::view::event::{BOOKKEEPING, Events};
 
 /// The number of events to buffer before printing starts. A result up to this size is printed at
 /// once, so that its columns are aligned.

@@ -6,10 +6,10 @@ use std::time::Duration;
 use berth_conventions::output::note;
 
 use super::pages::Pages;
-use crate::error::Error;
-use crate::output::view::event::{BOOKKEEPING, Events, Followed};
-use crate::output::{Document, note_left_out};
-use crate::time::Moment;
+use berthctl_common::error::Error;
+use berthctl_common::output::view::event::{BOOKKEEPING, Events, Followed};
+use berthctl_common::output::{Document, note_left_out};
+use berthctl_common::time::Moment;
 
 /// The pause between polls for new events.
 const PAUSE: Duration = Duration::from_millis(300);

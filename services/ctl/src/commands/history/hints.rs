@@ -4,10 +4,10 @@ use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
 
 use super::pages::Pages;
+use crate::commands::holder_options::holdings_request;
 use crate::commands::holdings::pages::hints;
 use crate::commands::holdings::question;
-use crate::commands::options::holders::holdings_request;
-use crate::output::view::event::Events;
+use berthctl_common::output::view::event::Events;
 
 /// Adds hints to `events` that explain why the result is empty. Does nothing if there is at least
 /// one event.

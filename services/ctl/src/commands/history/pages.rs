@@ -3,10 +3,10 @@
 
 use berth_proto::v1;
 
-use crate::commands::options::period::Period;
-use crate::error::Error;
-use crate::output::view::event::Events;
-use crate::session::{PAGE_SIZE, Session};
+use berthctl_common::error::Error;
+use berthctl_common::options::period::Period;
+use berthctl_common::output::view::event::Events;
+use berthctl_common::session::{PAGE_SIZE, Session};
 
 /// A history query, together with the position up to which its results have been read.
 #[derive(Clone)]

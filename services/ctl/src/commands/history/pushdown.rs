@@ -4,8 +4,8 @@
 use berth_address::parse;
 use berth_proto::v1;
 
-use crate::output::listing::Filter;
-use crate::time;
+use berthctl_common::output::listing::Filter;
+use berthctl_common::time;
 
 /// The event fields on which the `ListHistory` call accepts conditions.
 const FIELDS: [&str; 9] = [

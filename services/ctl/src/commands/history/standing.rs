@@ -7,16 +7,17 @@ use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
 
 use super::pages::Pages;
-use crate::commands::holdings::pages::{self as holdings, is_unknown_call};
-use crate::commands::options::holders::holdings_request;
-use crate::error::Error;
-use crate::output::Format;
-use crate::output::listing::Filter;
-use crate::output::view::event::{Events, standing_event};
-use crate::output::view::holding::with_local_times;
-use crate::output::view::moment;
-use crate::session::Session;
-use crate::time::Moment;
+use crate::commands::holder_options::holdings_request;
+use crate::commands::holdings::pages as holdings;
+use berthctl_common::error::Error;
+use berthctl_common::error::is_unknown_call;
+use berthctl_common::output::Format;
+use berthctl_common::output::listing::Filter;
+use berthctl_common::output::view::event::{Events, standing_event};
+use berthctl_common::output::view::holding::with_local_times;
+use berthctl_common::output::view::moment;
+use berthctl_common::session::Session;
+use berthctl_common::time::Moment;
 
 /// The time limit for finding who held addresses at the start of the period. The search can be slow
 /// even for a short period, because finding holders that have left since requires scanning all

@@ -2,13 +2,10 @@
 //! and for explaining an empty result.
 
 use berth_address::parse;
-use berth_client::Error as CallError;
 use berth_proto::v1;
-use tonic::Code;
 
-use crate::error::Error;
-use crate::output::view::holding::with_local_times;
-use crate::session::Session;
+use berthctl_common::output::view::holding::with_local_times;
+use berthctl_common::session::Session;
 
 /// A paged `ListHoldings` query that is being read from the server.
 pub type Pages<'a> = berth_client::Pages<'a, v1::ListHoldingsRequest>;
@@ -35,17 +32,6 @@ pub fn plain_address(text: String) -> String {
         return text;
     }
     parse::address(&text).map_or(text, |address| address.to_string())
-}
-
-/// Returns true if the call failed because the server is too old to implement it.
-pub fn is_unknown_call(error: &Error) -> bool {
-    matches!(
-        error,
-        Error::Call(CallError::Protocol {
-            code: Code::Unimplemented,
-            ..
-        })
-    )
 }
 
 /// Asks the server for likely mistakes in a query that returned nothing. The hints are optional, so

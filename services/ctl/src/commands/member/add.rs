@@ -4,10 +4,10 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::member::Joining;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::member::Joining;
+use berthctl_common::session::Session;
 
 /// Check that a new server can be added, and print the command to start on its machine
 ///

@@ -3,10 +3,10 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::freshness::Freshness;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 /// List the servers with their roles and health, as the leader currently sees them
 #[derive(Debug, Args)]

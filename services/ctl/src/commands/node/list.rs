@@ -3,11 +3,11 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::freshness::Freshness;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::List as Page;
-use crate::session::{PAGE_SIZE, Session};
+use berthctl_common::error::Error;
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::List as Page;
+use berthctl_common::session::{PAGE_SIZE, Session};
 
 /// List the nodes, with their pod counts and address limits
 #[derive(Debug, Args)]

@@ -3,11 +3,11 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::change::Change;
-use crate::commands::options::field_mask;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::options::field_mask;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:

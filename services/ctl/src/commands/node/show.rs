@@ -4,11 +4,11 @@ use berth_proto::v1;
 use clap::Args;
 use serde::Serialize;
 
-use crate::commands::options::freshness::Freshness;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::listing::Rows;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::output::Document;
+use berthctl_common::output::listing::Rows;
+use berthctl_common::session::Session;
 
 /// Show a node's identity, limits and address usage
 #[derive(Debug, Args)]

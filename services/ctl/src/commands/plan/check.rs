@@ -8,10 +8,10 @@ use clap::Args;
 
 use super::file::Plan;
 use crate::commands::capacity::or_here;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::plan::Findings;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::plan::Findings;
+use berthctl_common::session::Session;
 
 const EXAMPLES: &str = r#"Example:
   berthctl plan check cluster.toml

@@ -4,10 +4,10 @@ use berth_proto::v1;
 use clap::Args;
 
 use crate::commands::allocation::pod::PodName;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::pod_networking;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::pod_networking;
+use berthctl_common::session::Session;
 
 /// Show which PodNetworking rule applies to a pod, and why the others do not
 #[derive(Debug, Args)]

@@ -3,12 +3,12 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::change::Change;
-use crate::commands::options::field_mask;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::pod_networking::Tried;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::options::field_mask;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::pod_networking::Tried;
+use berthctl_common::session::Session;
 
 /// The label that Kubernetes sets on every namespace, with the namespace's name as its value.
 const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";

@@ -6,12 +6,12 @@ use clap::Args;
 use std::time::Duration;
 
 use crate::commands::capacity::Mode;
-use crate::commands::options::change::Change;
-use crate::commands::options::field_mask;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
-use crate::time;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::options::field_mask;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
+use berthctl_common::time;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -3,10 +3,10 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::freshness::Freshness;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::freshness::Freshness;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 /// Show a node pool's settings, and its node and ENI counts
 #[derive(Debug, Args)]

@@ -2,10 +2,10 @@
 
 use clap::Args;
 
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::raft::RaftStatus;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::raft::RaftStatus;
+use berthctl_common::session::Session;
 
 /// Show the Raft leader, the followers, and each server's log position
 #[derive(Debug, Args)]

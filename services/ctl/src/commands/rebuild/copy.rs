@@ -10,7 +10,7 @@ use prost::Message;
 use serde_json::{Value, json};
 
 use super::servers::Servers;
-use crate::error::Error;
+use berthctl_common::error::Error;
 
 /// The ways in which a restore can use the copy of the claims and settings that is stored in
 /// Kubernetes.

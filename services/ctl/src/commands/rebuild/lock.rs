@@ -6,7 +6,7 @@ use berth_conventions::rebuild::{HOLDER, LOCK, OPERATOR};
 use serde_json::json;
 
 use super::servers::Servers;
-use crate::error::Error;
+use berthctl_common::error::Error;
 
 /// Acquires the rebuild lock. Fails if the operator holds it, but takes it over from an interrupted
 /// run of berthctl.

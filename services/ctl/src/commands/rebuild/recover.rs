@@ -9,11 +9,11 @@ use super::servers::{Progress, Servers};
 use super::survivors::{self, Published, Survivor};
 use super::task::{OLD_DATA, Task};
 use super::{Options, Source, copy, restore};
-use crate::connection::Connection;
-use crate::error::Error;
-use crate::kubernetes::json::text;
-use crate::output::Document;
-use crate::output::view::rebuild::{Dismissed, Plan};
+use berthctl_common::connection::Connection;
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::text;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::rebuild::{Dismissed, Plan};
 
 const RESTORE: &str = "restore a backup with `kubectl berth restore`";
 

@@ -11,13 +11,13 @@ use berth_proto::v1;
 use super::servers::Servers;
 use super::{Options, POLL_EVERY, ask};
 use crate::commands::login::Login;
-use crate::connection::Connection;
-use crate::error::Error;
 use crate::kubernetes::node::Node;
 use crate::kubernetes::port_forward::PortForwards;
-use crate::output::Format;
-use crate::output::view::rebuild::Rebuilt;
-use crate::session::{PAGE_SIZE, Session};
+use berthctl_common::connection::Connection;
+use berthctl_common::error::Error;
+use berthctl_common::output::Format;
+use berthctl_common::output::view::rebuild::Rebuilt;
+use berthctl_common::session::{PAGE_SIZE, Session};
 
 /// The lifetime of the certificate that is obtained after a rebuild. It matches the default of
 /// `berthctl login`, because the user keeps using this certificate.

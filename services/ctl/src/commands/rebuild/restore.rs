@@ -10,12 +10,12 @@ use super::servers::{Progress, Servers};
 use super::survivors::{self, Published};
 use super::task::Task;
 use super::{Options, Source, volumes};
-use crate::connection::Connection;
-use crate::error::Error;
-use crate::kubernetes::json::items;
 use crate::kubernetes::node::Node;
-use crate::output::Document;
-use crate::output::view::rebuild::Plan;
+use berthctl_common::connection::Connection;
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::items;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::rebuild::Plan;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{AGAIN, Look, lock, task, wait};
-use crate::error::Error;
-use crate::kubernetes::json::{condition, items, name, text};
-use crate::kubernetes::kubectl::Kubectl;
 use crate::kubernetes::node::Node;
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::{condition, items, name, text};
+use berthctl_common::kubernetes::kubectl::Kubectl;
 
 const SELECTOR: &str = "--selector=app.kubernetes.io/name=berth,app.kubernetes.io/component=server";
 const MANAGER: &str = "berth-rebuild";

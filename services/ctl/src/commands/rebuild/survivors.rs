@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::servers::Servers;
 use super::task::{OLD_DATA, Task};
 use super::volumes;
-use crate::error::Error;
-use crate::kubernetes::json::{items, text};
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::{items, text};
 
 pub struct Survivor {
     /// The location of the data: a PersistentVolume's name, or "HOSTNAME:PATH".

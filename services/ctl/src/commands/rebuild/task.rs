@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::servers::{Servers, obstacle};
 use super::{Look, wait};
-use crate::error::Error;
-use crate::kubernetes::json::{items, text};
 use crate::kubernetes::node::HOSTNAME_LABEL;
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::{items, text};
 
 pub const SELECTOR: &str = "--selector=berth.io/task=rebuild";
 pub const OLD_DATA: &str = "/berth/old";

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::servers::Servers;
 use super::{Look, wait};
-use crate::error::Error;
-use crate::kubernetes::json::{items, name, text};
 use crate::kubernetes::node::HOSTNAME_LABEL;
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::{items, name, text};
 
 const CLAIMS: &str = "persistentvolumeclaims";
 const VOLUMES: &str = "persistentvolumes";

@@ -4,11 +4,11 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::change::Change;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::recovery::Confirmed;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::recovery::Confirmed;
+use berthctl_common::session::Session;
 
 /// After a restore or recovery, confirm that a node runs no pods other than those that Berth knows
 ///

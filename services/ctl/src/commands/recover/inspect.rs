@@ -6,9 +6,9 @@ use std::ffi::OsString;
 use clap::Args;
 
 use crate::commands::offline;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 /// Summarize a server's data directory, to find the surviving server with the newest data; runs
 /// `berthd`

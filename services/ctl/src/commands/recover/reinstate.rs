@@ -4,11 +4,11 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::change::Change;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::recovery::Reinstated;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::recovery::Reinstated;
+use berthctl_common::session::Session;
 
 /// After a mistaken restore, make the agents accept the old cluster again
 ///

@@ -4,11 +4,11 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::change::Change;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::recovery::TakenOver;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::recovery::TakenOver;
+use berthctl_common::session::Session;
 
 /// Let a recovered cluster change all its ENIs, also on instances that have not reported
 ///

@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use clap::Args;
 
 use crate::commands::offline;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 /// Verify a backup file and show its contents; runs `berthd`
 ///

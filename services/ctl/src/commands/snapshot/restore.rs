@@ -6,9 +6,9 @@ use std::ffi::OsString;
 use clap::Args;
 
 use crate::commands::offline;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
 
 /// Create a new cluster from a backup, in an empty data directory; runs `berthd`
 ///

@@ -10,10 +10,10 @@ use berth_proto::v1;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::snapshot::Saved;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::snapshot::Saved;
+use berthctl_common::session::Session;
 
 /// Save a backup of the ledger and its history to a file
 ///

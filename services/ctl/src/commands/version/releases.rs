@@ -3,9 +3,9 @@
 
 use berth_proto::v1;
 
-use crate::error::Error;
-use crate::output::view::releases::{Program, Releases};
-use crate::session::{PAGE_SIZE, Session};
+use berthctl_common::error::Error;
+use berthctl_common::output::view::releases::{Program, Releases};
+use berthctl_common::session::{PAGE_SIZE, Session};
 
 /// Returns all versions that could be determined, together with any errors that occurred.
 pub(super) async fn ask(session: &Session) -> Releases {

@@ -3,10 +3,10 @@
 
 use clap::Args;
 
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::version::Versions;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::version::Versions;
+use berthctl_common::session::Session;
 
 /// Show the cluster version, the versions that each server supports, and why it has not been raised
 /// yet

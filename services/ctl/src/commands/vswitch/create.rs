@@ -8,11 +8,11 @@ use clap::Args;
 use super::cooling;
 use super::namespaces::Namespaces;
 use super::outside::Outside;
-use crate::commands::options::change::Change;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
-use crate::time;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
+use berthctl_common::time;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -28,7 +28,7 @@ pub struct Create {
     /// The vSwitch's name, unique in the cluster
     name: String,
     #[command(flatten)]
-    description: crate::commands::options::description::Description,
+    description: berthctl_common::options::description::Description,
     /// The vSwitch's zone; the nodes in that zone use it
     #[arg(long, required_unless_present = "cloud_id")]
     zone: Option<String>,

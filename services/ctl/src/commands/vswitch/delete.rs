@@ -3,11 +3,11 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::change::Change;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::removal::Done;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::removal::Done;
+use berthctl_common::session::Session;
 
 /// Delete a vSwitch that is no longer in use. Warm addresses on nodes are released automatically
 #[derive(Debug, Args)]

@@ -4,10 +4,10 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::change::Change;
-use crate::commands::options::field_mask;
-use crate::error::Error;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::options::field_mask;
+use berthctl_common::session::Session;
 
 /// The `--namespace` option, which lists the namespaces that may use a vSwitch.
 #[derive(Clone, Debug, Args)]

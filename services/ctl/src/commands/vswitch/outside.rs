@@ -4,8 +4,8 @@
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::options::resettable::{Resettable, or_default};
-use crate::commands::options::{boolean, field_mask};
+use berthctl_common::options::resettable::{Resettable, or_default};
+use berthctl_common::options::{boolean, field_mask};
 
 /// The options that control whether a vSwitch's pods are masqueraded, and how their addresses are
 /// announced outside the cluster.

@@ -7,12 +7,12 @@ use std::time::Duration;
 use super::cooling;
 use super::namespaces::Namespaces;
 use super::outside::Outside;
-use crate::commands::options::change::Change;
-use crate::commands::options::field_mask;
-use crate::error::Error;
-use crate::output::Document;
-use crate::session::Session;
-use crate::time;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::options::field_mask;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
+use berthctl_common::time;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -36,7 +36,7 @@ pub struct Set {
     /// The vSwitch's name
     name: String,
     #[command(flatten)]
-    description: crate::commands::options::description::Description,
+    description: berthctl_common::options::description::Description,
     /// The new IPv4 CIDR; it must contain all addresses that are in use
     #[arg(long, value_name = "CIDR")]
     cidr: Option<String>,

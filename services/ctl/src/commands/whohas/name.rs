@@ -3,8 +3,8 @@
 use berth_proto::v1;
 
 use super::WhoHas;
-use crate::error::Error;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::session::Session;
 
 /// The maximum number of matching pods that the error message lists.
 const PODS_MAX: usize = 3;

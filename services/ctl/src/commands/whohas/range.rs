@@ -5,9 +5,9 @@ use berth_address::parse;
 use berth_proto::v1;
 
 use super::WhoHas;
-use crate::error::Error;
-use crate::output::view::List;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::output::view::List;
+use berthctl_common::session::Session;
 
 /// Returns true if `text` denotes a range or a CIDR rather than one address. "10.0.3.7/24" is a
 /// single address with its subnet's prefix length.

@@ -1,18 +1,18 @@
 //! Answers as a server would give them, for the rendering tests.
 
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::check::Observations;
-use crate::output::view::event::Events;
-use crate::output::view::explanation::Explanation;
-use crate::output::view::holder::Holder;
-use crate::output::view::plan::Findings;
-use crate::output::view::pod_networking::{Match, Tried};
-use crate::output::view::raft::RaftStatus;
-use crate::output::view::version::Versions;
-use crate::output::view::{Item, List};
-use crate::time::Moment;
 use berth_proto::v1;
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::check::Observations;
+use berthctl_common::output::view::event::Events;
+use berthctl_common::output::view::explanation::Explanation;
+use berthctl_common::output::view::holder::Holder;
+use berthctl_common::output::view::plan::Findings;
+use berthctl_common::output::view::pod_networking::{Match, Tried};
+use berthctl_common::output::view::raft::RaftStatus;
+use berthctl_common::output::view::version::Versions;
+use berthctl_common::output::view::{Item, List};
+use berthctl_common::time::Moment;
 
 mod bgp;
 mod cloud;

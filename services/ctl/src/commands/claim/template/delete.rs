@@ -5,11 +5,11 @@ use berth_proto::v1;
 use clap::Args;
 
 use crate::commands::claim::name;
-use crate::commands::options::change::Change;
-use crate::error::Error;
-use crate::output::Document;
-use crate::output::view::removal::Done;
-use crate::session::Session;
+use berthctl_common::error::Error;
+use berthctl_common::options::change::Change;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::removal::Done;
+use berthctl_common::session::Session;
 
 /// Delete a claim template and its slots; the addresses become free after the cooling period.
 /// Refused while a pod has one

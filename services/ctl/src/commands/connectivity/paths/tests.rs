@@ -7,7 +7,7 @@ use super::{
     Addresses, Cluster, Layer, Networks, Node, ONE_NODE, Outcome, Path, Pod, advice, plan,
 };
 use crate::commands::connectivity::report::Report;
-use crate::output::Document;
+use berthctl_common::output::Document;
 
 fn both(subnet: u8, last: u8) -> Vec<IpAddr> {
     let ipv6 = [0x2001, 0xdb8, subnet.into(), 0, 0, 0, 0, last.into()];

@@ -3,7 +3,7 @@
 use berth_proto::v1;
 
 use super::{WALL_MS, list, word};
-use crate::output::Document;
+use berthctl_common::output::Document;
 
 pub fn bgp_peer() -> v1::BgpPeer {
     v1::BgpPeer {

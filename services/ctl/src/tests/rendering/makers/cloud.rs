@@ -1,8 +1,8 @@
 //! What is shown of a cloud.
 
-use crate::output::Document;
-use crate::output::view::List;
 use berth_proto::v1;
+use berthctl_common::output::Document;
+use berthctl_common::output::view::List;
 
 use super::{list, word};
 

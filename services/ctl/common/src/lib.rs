@@ -1,0 +1,16 @@
+//! The code that all of `berthctl`'s commands share: the connection to the servers, errors, common
+//! options, the output formats, and the tables that show the API's messages.
+//!
+//! The crate knows nothing of any single command.
+
+// The standard macros panic when their reader goes away; see berth_conventions::output.
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod addresses;
+pub mod connection;
+pub mod error;
+pub mod kubernetes;
+pub mod options;
+pub mod output;
+pub mod session;
+pub mod time;

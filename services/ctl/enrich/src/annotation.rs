@@ -1,0 +1,218 @@
+//! Writes a log record with the names of its addresses' holders inserted, using the record's own
+//! format (text, table or JSON).
+
+use std::io::{self, Write};
+
+use super::cache::{Cache, Candidate};
+use super::callers::Callers;
+use super::holder::FACTS;
+use super::parser::{Kind, Mention, Record};
+use super::table::Dialect;
+use berthctl_common::time::Moment;
+
+struct Named<'a> {
+    mention: &'a Mention,
+    candidates: Vec<Candidate<'a>>,
+    /// The number of additional candidate pods behind a node's address. They are only counted,
+    /// because listing them would make the line too long.
+    unlisted: usize,
+}
+
+/// Describes how certain the names are that were added to a log record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Nobody,
+    Certain,
+    Uncertain,
+    /// The record has a node's address, and several of the node's masqueraded pods may have made
+    /// the connection.
+    Masqueraded,
+}
+
+pub struct Writer<'a, W> {
+    pub output: W,
+    /// The fields named with `--address-field`. A table gets one new column for each of them, or a
+    /// single column for all addresses if the list is empty.
+    pub address_fields: &'a [String],
+    pub cache: &'a Cache,
+    pub callers: &'a Callers,
+}
+
+impl<W: Write> Writer<'_, W> {
+    /// Writes `record` to the output with the holders' names inserted. `bytes` must start with the
+    /// record's original bytes.
+    pub fn write(&mut self, bytes: &[u8], record: &Record) -> io::Result<Outcome> {
+        let Self { cache, callers, .. } = *self;
+        let look_up = |(place, mention): (usize, _)| {
+            let &Mention {
+                address, period, ..
+            } = mention;
+            let mut candidates = cache.candidates(address, period?);
+            let unlisted = callers.resolve(record, place, &mut candidates);
+            (!candidates.is_empty()).then_some(Named {
+                mention,
+                candidates,
+                unlisted,
+            })
+        };
+        let named: Vec<Named> = record
+            .mentions
+            .iter()
+            .enumerate()
+            .filter_map(look_up)
+            .collect();
+        self.output.write_all(&bytes[..record.insert_at])?;
+        match record.kind {
+            Kind::Header(dialect) => self.header(dialect)?,
+            Kind::Types(dialect) => {
+                for _ in 0..self.address_fields.len().max(1) {
+                    self.cell(dialect, "string")?;
+                }
+            }
+            Kind::Row {
+                dialect,
+                missing_cells,
+            } if missing_cells == 0 || !named.is_empty() => {
+                for _ in 0..missing_cells {
+                    self.cell(dialect, "")?;
+                }
+                self.row(dialect, &named)?;
+            }
+            Kind::Json if !named.is_empty() => self.member(record, &named)?,
+            Kind::Text if !named.is_empty() => {
+                write!(self.output, " [berth {}]", pairs(&named, " "))?
+            }
+            _ => {}
+        }
+        self.output
+            .write_all(&bytes[record.insert_at..record.length])?;
+        let is_certain = |one: &Named| {
+            matches!(
+                one.candidates[..],
+                [Candidate {
+                    is_certain: true,
+                    ..
+                }]
+            )
+        };
+        Ok(if named.is_empty() {
+            Outcome::Nobody
+        } else if named.iter().all(is_certain) {
+            Outcome::Certain
+        } else if named
+            .iter()
+            .flat_map(|one| &one.candidates)
+            .any(|one| one.is_masqueraded && !one.is_certain)
+        {
+            Outcome::Masqueraded
+        } else {
+            Outcome::Uncertain
+        })
+    }
+
+    fn header(&mut self, dialect: Dialect) -> io::Result<()> {
+        if self.address_fields.is_empty() {
+            return self.cell(dialect, "berth");
+        }
+        for field in self.address_fields {
+            self.cell(dialect, &format!("berth_{field}"))?;
+        }
+        Ok(())
+    }
+
+    fn row(&mut self, dialect: Dialect, named: &[Named]) -> io::Result<()> {
+        let separator = if dialect.is_csv { " " } else { "," };
+        if self.address_fields.is_empty() {
+            return self.cell(dialect, &pairs(named, separator));
+        }
+        for field in 0..self.address_fields.len() {
+            let names: Vec<String> = named
+                .iter()
+                .filter(|one| one.mention.field == field)
+                .map(names)
+                .collect();
+            self.cell(dialect, &names.join(separator))?;
+        }
+        Ok(())
+    }
+
+    fn cell(&mut self, dialect: Dialect, text: &str) -> io::Result<()> {
+        self.output.write_all(&[dialect.delimiter])?;
+        if text.as_bytes().contains(&dialect.delimiter) {
+            write!(self.output, "\"{text}\"")
+        } else if text.is_empty() && !dialect.is_csv {
+            self.output.write_all(b"-")
+        } else {
+            self.output.write_all(text.as_bytes())
+        }
+    }
+
+    /// Writes the `"berth"` member that is added to a JSON record. Its value is a list rather than
+    /// a map, because using addresses as keys would make a search index create a field for each
+    /// address.
+    fn member(&mut self, record: &Record, named: &[Named]) -> io::Result<()> {
+        let mut before = ",\"berth\":[";
+        for one in named {
+            for candidate in &one.candidates {
+                write!(self.output, "{before}")?;
+                self.candidate(one, candidate)?;
+                // Add the event's own time range if it differs from the record's, because the same
+                // address may appear in several events of one record.
+                if let Some(period) = one
+                    .mention
+                    .period
+                    .filter(|_| one.mention.period != record.period)
+                {
+                    let [from, until] =
+                        [period.from_ms, period.until_ms].map(|ms| Moment(ms).rfc3339());
+                    write!(self.output, r#","from":"{from}","until":"{until}""#)?;
+                }
+                before = "},";
+            }
+        }
+        self.output.write_all(b"}]")
+    }
+
+    /// Writes the JSON object for one candidate, but leaves out the closing brace so that the
+    /// caller can add more fields.
+    fn candidate(&mut self, named: &Named, candidate: &Candidate) -> io::Result<()> {
+        write!(
+            self.output,
+            r#"{{"address":"{}","name":"{}","certain":{},"candidates":{}"#,
+            named.mention.address,
+            candidate.holder.name(),
+            candidate.is_certain,
+            named.candidates.len() + named.unlisted
+        )?;
+        for (key, is_set) in [
+            ("masqueraded", candidate.is_masqueraded),
+            ("called", candidate.has_called),
+        ] {
+            if is_set {
+                write!(self.output, ",\"{key}\":true")?;
+            }
+        }
+        let field = self.address_fields.get(named.mention.field);
+        let field = field.map(|field| ("field", field.as_str()));
+        for (key, value) in FACTS.into_iter().zip(candidate.holder.facts()).chain(field) {
+            if !value.is_empty() {
+                write!(self.output, ",\"{key}\":")?;
+                serde_json::to_writer(&mut self.output, value)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn pairs(named: &[Named], separator: &str) -> String {
+    let pair = |one: &Named| format!("{}={}", one.mention.address, names(one));
+    Vec::from_iter(named.iter().map(pair)).join(separator)
+}
+
+fn names(named: &Named) -> String {
+    let name = |candidate: &Candidate| {
+        candidate.holder.name() + if candidate.is_certain { "" } else { "?" }
+    };
+    let unlisted = (named.unlisted > 0).then(|| format!("+{}", named.unlisted));
+    Vec::from_iter(named.candidates.iter().map(name).chain(unlisted)).join("|")
+}

@@ -1,0 +1,180 @@
+//! Determines which lookups are needed to find the masqueraded pods behind the node addresses in a
+//! batch of log records. Keeps the results until the batch has been written.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::rc::Rc;
+
+use berth_proto::v1;
+
+use super::cache::{Cache, Candidate};
+use super::connection::{OtherEnd, other_end, own_port};
+use super::holder::Holder;
+use super::input::Batch;
+use super::parser::{Mention, Record, content};
+use super::stamp::Period;
+use berthctl_common::options::peer::Peer;
+
+/// The pods that may have made the connections that one batch of log records attributes to node
+/// addresses or egress addresses.
+#[derive(Default)]
+pub struct Callers {
+    /// The logged uses of such addresses that must be looked up on the servers. They are sorted, so
+    /// that each request covers few nodes and a short period.
+    pub sightings: Vec<v1::Sighting>,
+    /// Maps an address in the log to its index in `sightings`. The key is the record's line number
+    /// and the address's index within the record.
+    places: HashMap<(u64, usize), usize>,
+    answers: Vec<Answer>,
+    /// The candidate pods, keyed by address and start time. They are shared, because many lines
+    /// refer to the same pods.
+    holders: HashMap<(String, u64), Rc<Holder>>,
+}
+
+struct Answer {
+    candidates: Vec<Caller>,
+    count: usize,
+}
+
+struct Caller {
+    holder: Rc<Holder>,
+    is_certain: bool,
+    has_called: bool,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Sighting {
+    address: IpAddr,
+    period: Period,
+    is_start: bool,
+    other_end: OtherEnd,
+    /// The source port, set only for an egress claim's address. For other addresses, the port does
+    /// not help to identify the pod, and would make every line need its own lookup.
+    source_port: Option<u16>,
+}
+
+impl Callers {
+    /// Collects the lookups that `batch` needs for node and egress addresses. `peer` is the
+    /// connections' destination as given with `--peer`. `cache` must already contain the holders of
+    /// the batch's addresses.
+    pub fn questions(batch: &Batch, cache: &Cache, peer: Peer) -> Self {
+        let mut mentions: BTreeMap<Sighting, Vec<(u64, usize)>> = BTreeMap::new();
+        let mut start = 0;
+        for record in &batch.records {
+            let bytes = &batch.bytes[start..start + record.length];
+            start += record.length;
+            for (place, mention) in record.mentions.iter().enumerate() {
+                let is_egress = cache.is_egress(mention.address);
+                if (is_egress || cache.is_node(mention.address))
+                    && let Some(sighting) =
+                        sighting(content(bytes), record, mention, peer, is_egress)
+                {
+                    mentions
+                        .entry(sighting)
+                        .or_default()
+                        .push((record.line, place));
+                }
+            }
+        }
+        let mut callers = Self::default();
+        for (sighting, places) in mentions {
+            let number = callers.sightings.len();
+            callers
+                .places
+                .extend(places.into_iter().map(|place| (place, number)));
+            callers.sightings.push(v1::Sighting {
+                address: sighting.address.to_string(),
+                from_wall_ms: sighting.period.from_ms,
+                until_wall_ms: sighting.period.until_ms,
+                is_start: sighting.is_start,
+                source_port: sighting.source_port.map_or(0, u32::from),
+                peers: sighting
+                    .other_end
+                    .addresses
+                    .iter()
+                    .map(ToString::to_string)
+                    .collect(),
+                ports: sighting
+                    .other_end
+                    .ports
+                    .into_iter()
+                    .map(u32::from)
+                    .collect(),
+            });
+        }
+        callers
+    }
+
+    /// Stores the server's result for the next lookup. Results must be added in the order of
+    /// `sightings`.
+    pub fn add(&mut self, answer: v1::Callers) {
+        let candidates = answer.candidates.into_iter().filter_map(|candidate| {
+            let holding = candidate.holding?;
+            let holder = self
+                .holders
+                .entry((holding.address.clone(), holding.from_wall_ms));
+            Some(Caller {
+                holder: Rc::clone(holder.or_insert_with(|| Rc::new(Holder::of(&holding)))),
+                is_certain: candidate.certain,
+                has_called: candidate.called,
+            })
+        });
+        let candidates = candidates.collect();
+        self.answers.push(Answer {
+            candidates,
+            count: answer.count as usize,
+        });
+    }
+
+    /// Replaces the node among an address's `candidates` with the pods that may have used the
+    /// node's address. Returns the number of further candidates that the servers did not list.
+    pub fn resolve<'a>(
+        &'a self,
+        record: &Record,
+        place: usize,
+        candidates: &mut Vec<Candidate<'a>>,
+    ) -> usize {
+        let answer = self
+            .places
+            .get(&(record.line, place))
+            .and_then(|number| self.answers.get(*number));
+        let Some(answer) = answer.filter(|answer| answer.count > 0) else {
+            return 0;
+        };
+        // Keep only pods. This drops the node, and also any reservation, which merely stops pods
+        // from getting the node's address.
+        candidates.retain(|candidate| candidate.holder.is_pod());
+        candidates.extend(answer.candidates.iter().map(|caller| Candidate {
+            holder: &caller.holder,
+            is_certain: caller.is_certain,
+            is_masqueraded: caller.holder.is_pod(),
+            has_called: caller.has_called,
+        }));
+        answer.count.saturating_sub(answer.candidates.len())
+    }
+}
+
+fn sighting(
+    text: &[u8],
+    record: &Record,
+    mention: &Mention,
+    peer: Peer,
+    is_egress: bool,
+) -> Option<Sighting> {
+    let event = &text[mention.event.clone()];
+    let columns = record.table.as_ref().map(|table| table.fields(event));
+    let columns = columns.unwrap_or_default();
+    let period = mention.period?;
+    let other_end = other_end(event, &columns, mention.address, peer);
+    Some(Sighting {
+        address: mention.address,
+        period: mention.start.map_or(period, |start| start.period),
+        is_start: mention.start.is_some_and(|start| start.is_handshake),
+        // An egress claim's address is always the client, so look it up even if the line makes it
+        // look like the server.
+        other_end: other_end.or_else(|| is_egress.then(OtherEnd::default))?,
+        source_port: is_egress
+            .then(|| own_port(event, &columns, mention.address))
+            .flatten(),
+    })
+}

@@ -1,0 +1,196 @@
+//! Splits a log record into events. A JSON record may contain arrays of many events, each with its
+//! own time, as the logs of Azure and CloudWatch do.
+
+use std::ops::Range;
+
+use super::calendar::Calendar;
+use super::event_time::{self, Role, role};
+use super::fields::{self, Field};
+use super::session::Start;
+use super::stamp::Period;
+use super::{session, times};
+use berthctl_common::addresses;
+
+/// The maximum nesting depth of JSON arrays that are split into separate events. Deeper arrays are
+/// treated as part of the enclosing event.
+const DEPTH_MAX: usize = 8;
+
+/// A section of a log record that belongs to one event, with that event's time. The ranges are byte
+/// offsets into the record's text.
+#[derive(Debug, Clone)]
+pub struct Part {
+    pub bytes: Range<usize>,
+    /// The byte range of the whole event that this section belongs to, including any nested arrays.
+    pub event: Range<usize>,
+    pub period: Option<Period>,
+    pub start: Option<Start>,
+}
+
+pub struct Splitter<'a> {
+    pub text: &'a [u8],
+    /// The fields that the user named with `--time-field`.
+    pub time_fields: &'a [String],
+    pub calendar: &'a mut Calendar,
+    pub parts: Vec<Part>,
+}
+
+/// Returns the byte range that `slice` occupies within `text`. `slice` must be a subslice of
+/// `text`.
+pub fn place(text: &[u8], slice: &[u8]) -> Range<usize> {
+    let start = slice.as_ptr().addr().saturating_sub(text.as_ptr().addr());
+    start..start + slice.len()
+}
+
+impl Splitter<'_> {
+    /// Adds a text line or a table row as a single event, and returns the event's period.
+    pub fn add_line(
+        &mut self,
+        line: &[u8],
+        columns: &[Field],
+        logged: Option<Period>,
+    ) -> Option<Period> {
+        let part = self.part(place(self.text, line), line, columns, logged);
+        let period = part.period;
+        self.parts.push(part);
+        period
+    }
+
+    /// Adds a JSON object as an event, along with the events nested in its arrays. Returns the
+    /// period of the object itself.
+    pub fn add_event(
+        &mut self,
+        object: &[u8],
+        members: &[Field],
+        logged: Option<Period>,
+        depth: usize,
+    ) -> Option<Period> {
+        let lists = lists(members, depth);
+        if lists.is_empty() {
+            return self.add_line(object, &[], logged);
+        }
+        let own = Vec::from_iter(
+            self.around(object, &lists)
+                .into_iter()
+                .flat_map(|bytes| &self.text[bytes])
+                .copied(),
+        );
+        let outer = self.part(place(self.text, object), &own, &[], logged);
+        self.add_object(object, &lists, &outer, depth);
+        outer.period
+    }
+
+    /// Builds the `Part` for the whole event at `bytes`. If the event describes a session with a
+    /// start or duration, the period covers that session, unless the user has chosen the time with
+    /// `--time-field`.
+    fn part(
+        &mut self,
+        bytes: Range<usize>,
+        event: &[u8],
+        columns: &[Field],
+        logged: Option<Period>,
+    ) -> Part {
+        let span = logged
+            .filter(|_| self.time_fields.is_empty())
+            .and_then(|logged| session::span(event, columns, logged, self.calendar));
+        Part {
+            event: bytes.clone(),
+            bytes,
+            period: span.map(|span| span.period).or(logged),
+            start: span.and_then(|span| span.start),
+        }
+    }
+
+    /// Adds the sections of a JSON object, and the items of its arrays. Everything outside the
+    /// arrays is attributed to the event `outer`, as is any item without a time of its own.
+    fn add_object(&mut self, object: &[u8], lists: &[&[u8]], outer: &Part, depth: usize) {
+        let inherited = |bytes| Part {
+            bytes,
+            ..outer.clone()
+        };
+        let mut own = self.around(object, lists).into_iter();
+        self.parts.extend(own.next().map(inherited));
+        for list in lists {
+            for item in fields::items(list).filter(|item| addresses::has_any(item)) {
+                self.add_item(item, outer, depth + 1);
+            }
+            self.parts.extend(own.next().map(inherited));
+        }
+    }
+
+    fn add_item(&mut self, item: &[u8], outer: &Part, depth: usize) {
+        let members = item
+            .starts_with(b"{")
+            .then(|| fields::members(item))
+            .flatten();
+        if let Some(members) = members {
+            match self.time_of(item, &members) {
+                Some(logged) => drop(self.add_event(item, &members, Some(logged), depth)),
+                None => self.add_object(item, &lists(&members, depth), outer, depth),
+            }
+        } else if self.time_fields.is_empty() && times::find(item).is_some() {
+            let logged = event_time::of_text(item, self.calendar);
+            self.add_line(item, &[], logged);
+        } else {
+            self.add_object(item, &[], outer, depth);
+        }
+    }
+
+    /// Returns the time of an array item if the item is an event of its own. Only a field with a
+    /// typical timestamp name counts, because other dates, such as a certificate's, are unrelated
+    /// to when the addresses were used.
+    fn time_of(&mut self, item: &[u8], members: &[Field]) -> Option<Period> {
+        if !self.time_fields.is_empty() {
+            let leaves = self
+                .time_fields
+                .iter()
+                .map(|path| Some(path.rsplit_once('.')?.1.to_owned()));
+            return event_time::selected(
+                members,
+                &leaves.collect::<Option<Vec<_>>>()?,
+                self.calendar,
+            );
+        }
+        let is_time = |member: &Field| {
+            role(member.name).is_some_and(|role| role <= Role::Start)
+                && !is_in_list(members, member)
+                && times::find(member.value).is_some()
+        };
+        members
+            .iter()
+            .any(is_time)
+            .then(|| event_time::of_fields(item, members, self.calendar))?
+    }
+
+    /// Returns the byte ranges of `object` that lie before, between and after its arrays `lists`.
+    fn around(&self, object: &[u8], lists: &[&[u8]]) -> Vec<Range<usize>> {
+        let mut rest = place(self.text, object);
+        let mut places = Vec::new();
+        for list in lists {
+            let list = place(self.text, list);
+            places.push(rest.start..list.start);
+            rest.start = list.end;
+        }
+        places.push(rest);
+        places
+    }
+}
+
+/// Returns the outermost arrays in a JSON object that contain an IP address.
+fn lists<'a>(members: &[Field<'a>], depth: usize) -> Vec<&'a [u8]> {
+    let is_wanted = |member: &&Field| {
+        depth < DEPTH_MAX
+            && member.is_list
+            && !is_in_list(members, member)
+            && addresses::has_any(member.value)
+    };
+    members
+        .iter()
+        .filter(is_wanted)
+        .map(|member| member.value)
+        .collect()
+}
+
+fn is_in_list(members: &[Field], member: &Field) -> bool {
+    let mut outer = std::iter::successors(member.parent, |parent| members[*parent].parent);
+    outer.any(|parent| members[parent].is_list)
+}

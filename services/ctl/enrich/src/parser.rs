@@ -1,0 +1,388 @@
+//! Splits a log into records. For each record, it finds the IP addresses, the time, and the
+//! position at which to insert the pod names.
+
+mod lines;
+
+use std::net::IpAddr;
+use std::ops::Range;
+use std::sync::Arc;
+
+use clap::ValueEnum;
+
+use super::calendar::{AHEAD_MS, Calendar, Doubt};
+use super::event_time;
+use super::events::{Part, Splitter, place};
+use super::fields::{self, Field};
+use super::session::Start;
+use super::stamp::Period;
+use super::table::{Dialect, Table};
+use berthctl_common::addresses;
+pub use lines::content;
+use lines::{line_length, row_length, without_line_end};
+
+/// The maximum size of a log record. A longer record is copied to the output without being parsed,
+/// which keeps memory use bounded.
+pub const RECORD_BYTES_MAX: usize = 1 << 20;
+/// The number of lines at the start of a log in which a table can be detected. Detection also stops
+/// at the first line that contains an address.
+const TITLE_LINES_MAX: u64 = 20;
+/// The maximum number of a record's addresses that each new address is compared with to remove
+/// duplicates. The limit avoids quadratic running time.
+const COMPARED_MENTIONS_MAX: usize = 256;
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum InputFormat {
+    /// A table with commas, semicolons, tabs or bars.
+    #[value(alias = "tsv")]
+    Csv,
+    /// One object per line.
+    #[value(alias = "jsonl", alias = "ndjson")]
+    Json,
+    /// Any lines, such as syslog's.
+    #[value(alias = "syslog")]
+    Text,
+}
+
+/// The log's format and its time and address fields, as specified by the user's options.
+#[derive(Debug, Clone, Default)]
+pub struct Layout {
+    pub format: Option<InputFormat>,
+    pub time_fields: Vec<String>,
+    pub address_fields: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Kind {
+    /// A record that is copied unchanged: a blank line, a comment in a table, or the remainder of a
+    /// line that is too long.
+    Other,
+    Text,
+    Json,
+    Header(Dialect),
+    /// The `#types` line of a Zeek log, which declares the type of each column.
+    Types(Dialect),
+    Row {
+        dialect: Dialect,
+        missing_cells: usize,
+    },
+}
+
+/// One occurrence of an IP address in a log record, with the time of the event that it belongs to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mention {
+    pub address: IpAddr,
+    /// The index of the `--address-field` in which the address was found, or 0 if that option was
+    /// not given.
+    pub field: usize,
+    /// The time period of the event in which the address appears.
+    pub period: Option<Period>,
+    pub start: Option<Start>,
+    /// The byte range of the address's event within the record's [`content`].
+    pub event: Range<usize>,
+}
+
+/// One parsed record of a log. A record is usually one line, but a CSV row can span several lines.
+#[derive(Debug)]
+pub struct Record {
+    pub kind: Kind,
+    /// The 1-based number of the record's first line.
+    pub line: u64,
+    /// The record's length in bytes, including the line ending.
+    pub length: usize,
+    pub insert_at: usize,
+    pub period: Option<Period>,
+    /// The record's timestamp if it lies in the future, in which case `period` is `None`. Such a
+    /// time was probably read in the wrong time zone, so naming the address's current holder would
+    /// only be a guess.
+    pub future_ms: Option<u64>,
+    pub mentions: Vec<Mention>,
+    /// The table that this record is a row of, if any.
+    pub table: Option<Arc<Table>>,
+}
+
+pub struct Parser {
+    pub calendar: Calendar,
+    layout: Layout,
+    table: Option<Arc<Table>>,
+    lines: u64,
+    has_seen_address: bool,
+    is_in_long_line: bool,
+    previous: Option<Period>,
+}
+
+impl Parser {
+    pub fn new(layout: Layout, calendar: Calendar) -> Self {
+        Self {
+            calendar,
+            layout,
+            table: None,
+            lines: 0,
+            has_seen_address: false,
+            is_in_long_line: false,
+            previous: None,
+        }
+    }
+
+    /// Parses the record at the start of `bytes`. Returns `None` if more input is needed to
+    /// complete the record, or if `bytes` is empty.
+    pub fn record(&mut self, bytes: &[u8], is_last: bool) -> Result<Option<Record>, String> {
+        let cannot_wait = is_last || bytes.len() > RECORD_BYTES_MAX;
+        let Some(length) = line_length(bytes, cannot_wait) else {
+            return Ok(None);
+        };
+        let mut record = Record {
+            kind: Kind::Other,
+            line: self.lines + 1,
+            length,
+            insert_at: 0,
+            period: None,
+            future_ms: None,
+            mentions: Vec::new(),
+            table: None,
+        };
+        if self.is_in_long_line || length > RECORD_BYTES_MAX {
+            if !self.is_in_long_line {
+                record.kind = Kind::Text;
+                self.lines += 1;
+            }
+            self.is_in_long_line = bytes[length - 1] != b'\n';
+            return Ok(Some(record));
+        }
+        let line = content(&bytes[..length]);
+        let declared = Table::declared(line).filter(|_| self.layout.format.is_none());
+        let is_declaration = declared.is_some();
+        if let Some(table) = declared {
+            self.begin(table)?;
+        } else if self.may_begin_table(line)
+            && !self.detect_table(line, &bytes[length..], cannot_wait)?
+        {
+            return Ok(None);
+        }
+        if let Some(table) = &self.table {
+            let Some(row_length) = row_length(table, bytes, cannot_wait) else {
+                return Ok(None);
+            };
+            record.length = row_length;
+            self.lines += bytes[length - 1..row_length - 1]
+                .iter()
+                .filter(|byte| **byte == b'\n')
+                .count() as u64;
+        }
+        self.lines += 1;
+        let whole = &bytes[..record.length];
+        record.insert_at = without_line_end(whole).len();
+        match &self.table {
+            _ if line.trim_ascii().is_empty() => {}
+            Some(table) if is_declaration || table.header.as_deref() == Some(line) => {
+                record.kind = Kind::Header(table.dialect)
+            }
+            Some(table) if line.starts_with(b"#types") => record.kind = Kind::Types(table.dialect),
+            table
+                if line.starts_with(b"#")
+                    && !table.as_ref().is_some_and(|table| table.dialect.is_csv)
+                    && !addresses::has_any(line) => {}
+            _ => self.read(content(whole), &mut record),
+        }
+        Ok(Some(record))
+    }
+
+    fn may_begin_table(&self, line: &[u8]) -> bool {
+        let may = match self.layout.format {
+            Some(format) => format == InputFormat::Csv,
+            None => {
+                !self.has_seen_address
+                    && self.lines < TITLE_LINES_MAX
+                    && !matches!(line.trim_ascii_start(), [b'{' | b'[', ..])
+            }
+        };
+        may && self.table.is_none() && !line.trim_ascii().is_empty()
+    }
+
+    /// Checks whether a table starts at `line`, and switches to table parsing if so. Returns false
+    /// if the decision needs the next line, which has not been read yet.
+    fn detect_table(
+        &mut self,
+        line: &[u8],
+        rest: &[u8],
+        cannot_wait: bool,
+    ) -> Result<bool, String> {
+        if let Some(table) = Table::spaced(line, &self.layout.address_fields) {
+            self.begin(table)?;
+            return Ok(true);
+        }
+        let table = Table::csv(line);
+        let is_table = if self.layout.format.is_some() {
+            true
+        } else if table.header.is_none() {
+            table.fits(line)
+        } else if !table.has_names() || line.starts_with(b"#") && !table.names_a_time() {
+            false
+        } else if table.names_a_time() {
+            true
+        } else {
+            let rest = rest.trim_ascii_start();
+            match line_length(rest, cannot_wait) {
+                Some(length) => table.fits(content(&rest[..length])),
+                None => return Ok(cannot_wait),
+            }
+        };
+        if is_table {
+            self.begin(table)?;
+        }
+        Ok(true)
+    }
+
+    fn begin(&mut self, table: Table) -> Result<(), String> {
+        for wanted in self
+            .layout
+            .time_fields
+            .iter()
+            .chain(&self.layout.address_fields)
+        {
+            table.check(wanted)?;
+        }
+        self.table = Some(Arc::new(table));
+        Ok(())
+    }
+
+    fn read(&mut self, text: &[u8], record: &mut Record) {
+        let layout = &self.layout;
+        let calendar = &mut self.calendar;
+        record.kind = Kind::Text;
+        let table = self.table.clone();
+        let fields = if let Some(table) = &table {
+            let fields = table.fields(text);
+            let missing_cells = table.names.len().saturating_sub(fields.len());
+            record.kind = Kind::Row {
+                dialect: table.dialect,
+                missing_cells,
+            };
+            fields
+        } else if layout
+            .format
+            .map_or(looks_like_json(text), |format| format == InputFormat::Json)
+        {
+            let object = text.trim_ascii_end();
+            let object = object.strip_suffix(b",").unwrap_or(object);
+            let Some(members) = fields::members(object).filter(|_| object.ends_with(b"}")) else {
+                return calendar.doubt(Doubt::JsonDocument);
+            };
+            record.kind = Kind::Json;
+            record.insert_at -= text.len() - object.len() + 1;
+            members
+        } else if layout.time_fields.is_empty() && layout.address_fields.is_empty() {
+            Vec::new()
+        } else {
+            fields::words(text)
+        };
+        for (index, name) in layout.address_fields.iter().enumerate() {
+            if fields::select(&fields, name).is_none() && addresses::has_any(text) {
+                calendar.doubt(Doubt::MissingField(index));
+            }
+        }
+        let logged = if !layout.time_fields.is_empty() {
+            event_time::selected(&fields, &layout.time_fields, calendar)
+        } else if matches!(record.kind, Kind::Text) {
+            // An indented line without a time inherits the previous line's time, because
+            // `tcpdump -v` output and stack traces continue on indented lines.
+            let continued = self.previous.filter(|_| matches!(text, [b' ' | b'\t', ..]));
+            event_time::of_text(text, calendar).or(continued)
+        } else {
+            event_time::of_fields(text, &fields, calendar)
+        };
+        self.previous = logged;
+        self.split(text, &fields, logged, record);
+        self.has_seen_address |= !record.mentions.is_empty();
+        record.table = table;
+    }
+
+    /// Splits the record into events, finds its addresses, and assigns each address the period of
+    /// its event.
+    fn split(
+        &mut self,
+        text: &[u8],
+        fields: &[Field],
+        logged: Option<Period>,
+        record: &mut Record,
+    ) {
+        let latest_ms = self.calendar.now.as_millisecond().unsigned_abs() + AHEAD_MS;
+        let mut splitter = Splitter {
+            text,
+            time_fields: &self.layout.time_fields,
+            calendar: &mut self.calendar,
+            parts: Vec::new(),
+        };
+        record.period = match record.kind {
+            Kind::Json => splitter.add_event(text, fields, logged, 0),
+            Kind::Row { .. } => splitter.add_line(text, fields, logged),
+            _ => splitter.add_line(text, &[], logged),
+        };
+        // Check the logged time rather than the session's period. Subtracting a session's duration
+        // could move a time in the wrong zone into the past and hide the error.
+        record.future_ms = logged
+            .map(|logged| logged.from_ms)
+            .filter(|from_ms| *from_ms > latest_ms);
+        record.period.take_if(|_| record.future_ms.is_some());
+        for part in &mut splitter.parts {
+            part.period
+                .take_if(|period| record.future_ms.is_some() || period.from_ms > latest_ms);
+        }
+        record.mentions = mentions(text, &splitter.parts, fields, &self.layout.address_fields);
+    }
+}
+
+/// Returns true if the line looks like JSON. This includes a single line of a pretty-printed
+/// document, which must not be treated as text because appending names would corrupt it.
+fn looks_like_json(text: &[u8]) -> bool {
+    match text.trim_ascii() {
+        [b'{', rest @ ..] => matches!(rest.trim_ascii_start(), [] | [b'"', ..]),
+        [b'[', rest @ ..] => matches!(rest.trim_ascii_start(), [] | [b'{', ..]),
+        [b'"', rest @ ..] => rest
+            .split(|byte| *byte == b'"')
+            .nth(1)
+            .is_some_and(|after| after.starts_with(b":")),
+        _ => false,
+    }
+}
+
+/// Finds the addresses in the `wanted` fields, or in the whole text if `wanted` is empty. Each
+/// address gets the time of the part that contains it. `parts` must be sorted by their position in
+/// `text`.
+fn mentions(text: &[u8], parts: &[Part], fields: &[Field], wanted: &[String]) -> Vec<Mention> {
+    let mut mentions: Vec<Mention> = Vec::with_capacity(2);
+    let mut scan = |value: &[u8], field| {
+        let value = place(text, value);
+        let first = parts.partition_point(|part| part.bytes.end <= value.start);
+        for part in parts[first..]
+            .iter()
+            .take_while(|part| part.bytes.start < value.end)
+        {
+            let bytes = part.bytes.start.max(value.start)..part.bytes.end.min(value.end);
+            addresses::scan(&text[bytes], |address| {
+                let mention = Mention {
+                    address,
+                    field,
+                    period: part.period,
+                    start: part.start,
+                    event: part.event.clone(),
+                };
+                if !mentions[..mentions.len().min(COMPARED_MENTIONS_MAX)].contains(&mention) {
+                    mentions.push(mention);
+                }
+            });
+        }
+    };
+    if wanted.is_empty() {
+        scan(text, 0);
+    }
+    for (index, name) in wanted.iter().enumerate() {
+        for value in fields::select_all(fields, name)
+            .into_iter()
+            .filter(|value| !value.is_empty())
+        {
+            scan(value, index);
+        }
+    }
+    mentions
+}

@@ -1,0 +1,100 @@
+//! Detects the rows for free addresses in an imported sheet, so that they are not reserved. Many
+//! sheets have a row for every address of a subnet, and leave the other cells of a free address
+//! empty.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use berth_address::{AddressRange, parse};
+use berth_proto::v1;
+
+use super::entry::{Entry, skipped};
+use super::mentions::listing;
+use super::prefixes::{Rows, existing_spans, spans};
+use crate::report::csv::FREE_ROW;
+
+/// The number of addresses that a sheet may omit and still count as listing a whole subnet. This
+/// allows for the network, gateway and broadcast addresses.
+const UNLISTED_MAX: u128 = 3;
+
+/// A summary of the address rows in one imported file.
+#[derive(Default)]
+struct Table {
+    /// The index and address of each row that contains nothing but an address.
+    bare: Vec<(usize, AddressRange)>,
+    /// The first address of each row. These are used to check whether the file lists a whole
+    /// subnet.
+    listed: Vec<IpAddr>,
+    /// True if at least one row says who uses its address. A file that contains only addresses is
+    /// taken to list addresses that are in use.
+    has_host: bool,
+}
+
+/// Marks the rows that contain nothing but an address as skipped, so that those addresses stay
+/// free. This applies only if the file lists the whole subnet, or if `are_bare_rows_free` is true.
+/// Returns notes that tell the user how such rows were treated.
+pub(super) fn skip(
+    rows: &mut Rows,
+    existing: &[v1::VSwitch],
+    are_bare_rows_free: bool,
+) -> Vec<String> {
+    let mut tables: BTreeMap<String, Table> = BTreeMap::new();
+    let mut subnets = Vec::from_iter(existing.iter().flat_map(existing_spans));
+    for (place, (row, entry)) in rows.iter().enumerate() {
+        subnets.extend(entry.iter().filter_map(Entry::settings).flat_map(spans));
+        let table = tables.entry(row.file.clone()).or_default();
+        let Some(Entry::Reservation(one)) = entry else {
+            table.listed.extend(parse::address(&row.name).ok());
+            continue;
+        };
+        if !one.is_exported_as_used {
+            table.listed.push(one.range.first);
+        }
+        if one.is_bare && one.request.owner.is_empty() && one.request.comment.is_empty() {
+            table.bare.push((place, one.range));
+        } else {
+            table.has_host = true;
+        }
+    }
+    tables.retain(|_, table| table.has_host || are_bare_rows_free);
+    let mut notes = Vec::new();
+    for (file, table) in tables {
+        let whole = whole_subnets(table.listed, &subnets);
+        let is_free = |(_, range): &(usize, AddressRange)| {
+            are_bare_rows_free || whole.iter().any(|subnet| subnet.overlaps(range))
+        };
+        let (free, reserved): (Vec<_>, Vec<_>) = table.bare.into_iter().partition(is_free);
+        for (place, range) in &free {
+            let (row, entry) = &mut rows[*place];
+            row.decide("skip", FREE_ROW.into());
+            *entry = Some(skipped("reservation", range.to_string(), FREE_ROW.into()));
+        }
+        if !free.is_empty() {
+            notes.push(format!(
+                "{file}: {} rows have nothing but an address, so these stay free for pods: {}. If a host has one, name it in that row",
+                free.len(),
+                listing(free.into_iter().map(|(_, range)| range).collect())
+            ));
+        }
+        if !reserved.is_empty() {
+            notes.push(format!(
+                "{file}: {} rows have nothing but an address, and count as hosts: {}. If they are free, add --skip-bare-rows",
+                reserved.len(),
+                listing(reserved.into_iter().map(|(_, range)| range).collect())
+            ));
+        }
+    }
+    notes
+}
+
+/// Returns those `subnets` for which `listed` contains (almost) every address.
+fn whole_subnets(mut listed: Vec<IpAddr>, subnets: &[AddressRange]) -> Vec<AddressRange> {
+    listed.sort_unstable();
+    listed.dedup();
+    let is_whole = |subnet: &&AddressRange| {
+        let count = listed.partition_point(|one| *one <= subnet.last)
+            - listed.partition_point(|one| *one < subnet.first);
+        count > 1 && count as u128 + UNLISTED_MAX >= subnet.size()
+    };
+    subnets.iter().filter(is_whole).copied().collect()
+}

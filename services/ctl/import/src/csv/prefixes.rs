@@ -1,0 +1,325 @@
+//! Decides which of the imported prefixes become subnets. Other IP address managers store a tree of
+//! nested prefixes, but Berth's subnets cannot overlap, so only the innermost prefixes are used.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+
+use berth_address::{AddressRange, merge, parse};
+use berth_proto::v1;
+
+use super::columns::comparable;
+use super::entry::Entry;
+use super::entry::implied::Origin;
+use crate::report::csv::Row;
+
+pub(super) type Rows = Vec<(Row, Option<Entry>)>;
+
+/// Returns the address range of a CIDR, or `None` if the text is empty or has host bits set.
+pub(super) fn span(cidr: &str) -> Option<AddressRange> {
+    parse::ranges(cidr).ok()?.pop()
+}
+
+pub(super) fn spans(settings: &v1::CreateVSwitchRequest) -> Vec<AddressRange> {
+    [&settings.ipv4_cidr, &settings.ipv6_cidr]
+        .into_iter()
+        .filter_map(|cidr| span(cidr))
+        .collect()
+}
+
+pub(super) fn existing_spans(subnet: &v1::VSwitch) -> impl Iterator<Item = AddressRange> {
+    span(&subnet.ipv4_cidr)
+        .into_iter()
+        .chain(span(&subnet.ipv6_cidr))
+}
+
+/// Copies each gateway from `from` that `to` does not have yet.
+pub(super) fn fill_gateways(to: &mut v1::CreateVSwitchRequest, from: &v1::CreateVSwitchRequest) {
+    for (to, from) in [
+        (&mut to.ipv4_gateway, &from.ipv4_gateway),
+        (&mut to.ipv6_gateway, &from.ipv6_gateway),
+    ] {
+        if to.is_empty() {
+            to.clone_from(from);
+        }
+    }
+}
+
+/// Decides which prefixes become subnets, and skips rows whose addresses are known to lie outside
+/// them. Returns a warning if any new subnet was only inferred from address rows or titles.
+pub(super) fn resolve(rows: &mut Rows, subnets: &[v1::VSwitch]) -> Option<String> {
+    let existing = Prefixes::new(subnets.iter().flat_map(existing_spans).collect());
+    drop_unneeded(rows, &existing);
+    drop_implied(rows, &existing);
+    skip_parents(rows, &existing, subnets);
+    skip_outside(rows, &existing);
+    let count = rows
+        .iter()
+        .filter(|(_, entry)| matches!(entry, Some(Entry::Implied(..))))
+        .count();
+    (count > 0).then(|| format!("new subnets that only address rows or titles name: {count}; pods can get all their other addresses, so check that the list is complete"))
+}
+
+struct Prefixes {
+    /// The prefixes, sorted so that each is directly followed by the prefixes that it contains.
+    sorted: Vec<AddressRange>,
+    merged: Vec<AddressRange>,
+}
+
+fn order(range: &AddressRange) -> impl Ord + use<> {
+    (range.first, Reverse(range.last))
+}
+
+impl Prefixes {
+    fn new(mut sorted: Vec<AddressRange>) -> Self {
+        sorted.sort_by_key(order);
+        Self {
+            merged: merge(sorted.clone()),
+            sorted,
+        }
+    }
+
+    fn of(rows: &Rows, is_wanted: fn(&Entry) -> bool) -> Self {
+        let entries = rows.iter().filter_map(|(_, entry)| entry.as_ref());
+        Self::new(
+            entries
+                .filter(|entry| is_wanted(entry))
+                .flat_map(Entry::prefixes)
+                .collect(),
+        )
+    }
+
+    fn has(&self, prefix: &AddressRange) -> bool {
+        self.sorted
+            .binary_search_by_key(&order(prefix), order)
+            .is_ok()
+    }
+
+    fn children(&self, prefix: AddressRange) -> impl Iterator<Item = &AddressRange> {
+        let next = self
+            .sorted
+            .partition_point(|one| order(one) <= order(&prefix));
+        self.sorted[next..]
+            .iter()
+            .take_while(move |one| one.overlaps(&prefix))
+    }
+
+    fn overlapping(&self, range: &AddressRange) -> Option<&AddressRange> {
+        let place = self.merged.partition_point(|one| one.last < range.first);
+        self.merged.get(place).filter(|one| one.overlaps(range))
+    }
+
+    fn covers(&self, range: &AddressRange) -> bool {
+        self.overlapping(range)
+            .is_some_and(|one| one.first <= range.first && range.last <= one.last)
+    }
+}
+
+fn is_subnet(entry: &Entry) -> bool {
+    matches!(entry, Entry::Subnet { .. } | Entry::Implied(..))
+}
+
+fn is_skipped(entry: &Entry) -> bool {
+    matches!(entry, Entry::Skipped { .. })
+}
+
+/// The zone, VRF, VPC and Infoblox network view that a prefix belongs to. Each is `None` if it is
+/// not specified.
+struct Scope([Option<String>; 4]);
+
+impl Scope {
+    fn new(zone: &str, tags: &HashMap<String, String>) -> Self {
+        let tag = |keys: &[&str]| {
+            let found = tags
+                .iter()
+                .filter(|(key, _)| keys.contains(&comparable(key).as_str()));
+            found.map(|(_, value)| value.to_lowercase()).min()
+        };
+        // Treat the zone "default" as unspecified, because it spans all zones.
+        let zone = (!["", "default"].contains(&zone)).then(|| zone.to_lowercase());
+        Self([
+            zone,
+            tag(&["vrf"]),
+            tag(&["vpc", "vpcid"]),
+            tag(&["networkview"]),
+        ])
+    }
+
+    fn of(entry: &Entry) -> Self {
+        let zone = entry.settings().map_or("", |one| one.zone.as_str());
+        match entry {
+            Entry::Subnet { request, .. } => Self::new(zone, &request.tags),
+            _ => Self::new(zone, &HashMap::new()),
+        }
+    }
+
+    fn agrees(&self, other: &Self) -> bool {
+        self.0
+            .iter()
+            .zip(&other.0)
+            .all(|(one, other)| one.is_none() || other.is_none() || one == other)
+    }
+}
+
+fn scopes(rows: &Rows, subnets: &[v1::VSwitch]) -> HashMap<AddressRange, Scope> {
+    let mut scopes = HashMap::new();
+    for one in subnets {
+        scopes.extend(existing_spans(one).map(|prefix| (prefix, Scope::new(&one.zone, &one.tags))));
+    }
+    for entry in rows.iter().filter_map(|(_, entry)| entry.as_ref()) {
+        let prefixes = entry.settings().into_iter().flat_map(spans);
+        scopes.extend(prefixes.map(|prefix| (prefix, Scope::of(entry))));
+    }
+    scopes
+}
+
+/// Skips each imported prefix that contains another prefix of the same scope (zone, VRF, VPC and
+/// network view). Nested prefixes of different scopes are not parent and child but a real conflict,
+/// which is left for the server to refuse.
+fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
+    let (imported, scopes) = (Prefixes::of(rows, is_subnet), scopes(rows, subnets));
+    for (row, entry) in rows {
+        let Some((settings, scope)) = entry
+            .as_ref()
+            .and_then(|one| Some((one.settings()?, Scope::of(one))))
+        else {
+            continue;
+        };
+        // If the row has a name, do not skip it because of an existing subnet inside it. A named
+        // row asks for exactly that subnet, so the overlap must remain an error.
+        let child = |prefix: &AddressRange| {
+            let old = existing
+                .children(*prefix)
+                .filter(|_| settings.name.is_empty());
+            let child = imported
+                .children(*prefix)
+                .chain(old)
+                .find(|child| scopes.get(*child).is_some_and(|one| one.agrees(&scope)))
+                .filter(|_| !existing.has(prefix))?;
+            let bits = if child.first.is_ipv4() { 32 } else { 128 };
+            Some(format!("{}/{}", child.first, bits - child.size().ilog2()))
+        };
+        let prefixes = spans(settings);
+        let children: Option<Vec<String>> = prefixes.iter().map(child).collect();
+        if let Some([child, ..]) = children.as_deref() {
+            let cause = format!(
+                "it is a parent of {child}, and only the innermost prefixes become subnets"
+            );
+            row.decide("skip", cause.clone());
+            *entry = Some(Entry::Skipped {
+                kind: "subnet",
+                name: row.name.clone(),
+                cause,
+                prefixes,
+            });
+        }
+    }
+}
+
+/// Removes the subnets inferred from masks or titles if they overlap an existing subnet or one that
+/// a file states as a CIDR, because masks and titles are often imprecise. Such a subnet is kept if
+/// a reservation would otherwise have no subnet.
+fn drop_unneeded(rows: &mut Rows, existing: &Prefixes) {
+    let named = Prefixes::of(rows, |entry| {
+        !matches!(entry, Entry::Implied(_, Origin::Context | Origin::Suffix))
+    });
+    let is_known = |range: &AddressRange| {
+        named
+            .overlapping(range)
+            .or(existing.overlapping(range))
+            .is_some()
+    };
+    let strays = rows.iter().filter_map(|(_, entry)| match entry {
+        Some(Entry::Reservation(one)) if !is_known(&one.range) => Some(one.range),
+        _ => None,
+    });
+    let strays = Prefixes::new(strays.collect());
+    let lists_subnets = rows
+        .iter()
+        .any(|(_, entry)| matches!(entry, Some(Entry::Subnet { .. })));
+    rows.retain(|(_, entry)| match entry {
+        // If the files list subnets explicitly, infer none from addresses such as `10.0.3.7/24`.
+        // NetBox adds a length to every address, which would bring back prefixes that the user
+        // filtered out of the prefix list.
+        Some(Entry::Implied(_, Origin::Suffix)) if lists_subnets => false,
+        Some(Entry::Implied(settings, Origin::Context | Origin::Suffix)) => spans(settings)
+            .iter()
+            .all(|prefix| !is_known(prefix) || strays.overlapping(prefix).is_some()),
+        _ => true,
+    });
+}
+
+/// Removes the inferred subnets that already exist in Berth or that have a row of their own. Such a
+/// row inherits the inferred gateway if it has none.
+fn drop_implied(rows: &mut Rows, existing: &Prefixes) {
+    let listed = Prefixes::of(rows, |entry| !matches!(entry, Entry::Implied(..)));
+    let mut implied = HashMap::new();
+    rows.retain(|(_, entry)| {
+        let Some(Entry::Implied(settings, _)) = entry else {
+            return true;
+        };
+        let Some(prefix) = spans(settings)
+            .pop()
+            .filter(|prefix| !existing.covers(prefix))
+        else {
+            return false;
+        };
+        implied.insert(prefix, settings.clone());
+        !listed.has(&prefix)
+    });
+    for (_, entry) in rows {
+        if let Some(Entry::Subnet {
+            request: subnet, ..
+        }) = entry
+            && let Some(settings) = &mut subnet.settings
+        {
+            for from in spans(settings)
+                .iter()
+                .filter_map(|prefix| implied.get(prefix))
+            {
+                fill_gateways(settings, from);
+            }
+        }
+    }
+}
+
+/// Skips the reservations outside all subnets for which the files give an explanation, such as a
+/// skipped prefix or a DNS record. No pod can get those addresses. Any other such address may be a
+/// typo, and is left for the server to refuse.
+fn skip_outside(rows: &mut Rows, existing: &Prefixes) {
+    let (imported, skipped) = (
+        Prefixes::of(rows, is_subnet),
+        Prefixes::of(rows, is_skipped),
+    );
+    for (row, entry) in rows {
+        match entry {
+            Some(Entry::Reservation(one))
+                if imported
+                    .overlapping(&one.range)
+                    .or(existing.overlapping(&one.range))
+                    .is_none() =>
+            {
+                let cause = match (skipped.covers(&one.range), one.is_dns_record) {
+                    (true, _) => "its prefix is skipped, so no pod can get it",
+                    (_, true) => "it is a DNS record outside all subnets, so no pod can get it",
+                    _ if one.is_link => {
+                        "it is a loopback or a point-to-point link outside all subnets, so no pod can get it"
+                    }
+                    _ => continue,
+                };
+                row.decide("skip", cause.into());
+                *entry = None;
+            }
+            Some(Entry::Skipped { prefixes, .. }) => {
+                let is_inside = |all: &Prefixes| {
+                    prefixes
+                        .iter()
+                        .any(|one| all.covers(one) && all.children(*one).next().is_none())
+                };
+                if is_inside(&imported) || is_inside(existing) {
+                    row.cause += ", but it lies in a subnet; to keep pods out of it, use `berthctl reservation set`";
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Implements `berthctl import host-local`, which takes over the addresses that the `host-local`
+//! CNI plugin has assigned on this node.
+
+mod directory;
+mod live_addresses;
+mod machine;
+
+use std::path::PathBuf;
+
+use berth_client::Error as CallError;
+use berth_proto::v1;
+use berth_proto::v1::list_history_request::Subject;
+use clap::Args;
+
+use crate::report::host_local::{Import, Outcome, Taken};
+use berthctl_common::error::Error;
+use berthctl_common::output::Document;
+use berthctl_common::session::Session;
+use directory::Attachment;
+use machine::Machine;
+
+const EXAMPLES: &str = "\
+Examples, on the node itself, as root:
+  berthctl import host-local /var/lib/cni/networks/pods --dry-run
+  berthctl import host-local /var/lib/cni/networks/pods
+
+Run this after you have cordoned the node (kubectl cordon) and switched its CNI configuration to berth-cni. From then on, the container
+runtime notifies Berth when an imported pod ends, and its address is freed. The directory is not modified, and the import can be repeated.
+The exit status is 1 if there is a conflict: the address may then be in use twice, and its row shows what to do.";
+
+/// The number of an address's most recent history events to search for an earlier import. An
+/// address rarely has more events than that since its import.
+const EVENTS_MAX: u32 = 100;
+
+/// Import the addresses that running pods got from the host-local plugin, so that no new pod gets
+/// them
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct HostLocal {
+    /// host-local's directory for the network: its dataDir, followed by the network's name
+    #[arg(value_name = "DIRECTORY")]
+    directory: PathBuf,
+    /// Change nothing, and show what would be done
+    #[arg(long)]
+    dry_run: bool,
+    /// The network's name in the new CNI configuration, if it has changed [default: the directory's
+    /// name]
+    #[arg(long, value_name = "NAME")]
+    network: Option<String>,
+    /// This machine's node name, as in berth-cni's configuration [default: the host name in lower
+    /// case]
+    #[arg(long, value_name = "NAME", env = "BERTH_NODE")]
+    node: Option<String>,
+    /// The Kubernetes cluster, as in berth-cni's configuration
+    #[arg(long, value_name = "NAME", default_value = "default")]
+    cluster: String,
+}
+
+/// The connection and settings that every call of a host-local import needs.
+struct Importer<'a> {
+    session: &'a Session,
+    cluster: String,
+    machine: Machine,
+    is_tried: bool,
+}
+
+// === impl HostLocal ===
+
+impl HostLocal {
+    /// Imports the directory's attachments one at a time. Each address that is still in use is
+    /// allocated to its container, as if the container had just requested it.
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let unreadable = |source| Error::Unreadable {
+            path: self.directory.clone(),
+            source,
+        };
+        let found = directory::read(&self.directory, self.network.as_deref());
+        let found = found.map_err(unreadable)?;
+        let machine = Machine::this(self.node)?;
+        machine.must_be_the_node(session).await?;
+        let importer = Importer {
+            session,
+            cluster: self.cluster,
+            machine,
+            is_tried: self.dry_run,
+        };
+        let mut import = Import::new(self.dry_run);
+        for attachment in found {
+            import.extend(importer.take(&attachment).await?);
+        }
+        Ok(Box::new(import))
+    }
+}
+
+// === impl Importer ===
+
+impl Importer<'_> {
+    async fn take(&self, attachment: &Attachment) -> Result<Vec<Taken>, Error> {
+        let row = |address: &String, outcome, reason: String| Taken {
+            address: address.clone(),
+            network: attachment.network.clone(),
+            container_id: attachment.container_id.clone(),
+            interface: attachment.interface.clone(),
+            pod: attachment.pod_name(),
+            outcome,
+            reason: (!reason.is_empty()).then_some(reason),
+        };
+        let mut rows = Vec::new();
+        let mut wanted: Vec<String> = Vec::new();
+        for address in &attachment.addresses {
+            if let Some(why) = attachment.gone {
+                rows.push(row(address, Outcome::LeftOver, why.to_owned()));
+                continue;
+            }
+            let is_second = |other: &String| other.contains(':') == address.contains(':');
+            match self.stands(attachment, address).await? {
+                Some((outcome, reason)) => rows.push(row(address, outcome, reason)),
+                None if wanted.iter().any(is_second) => {
+                    let why = "the interface has a second address of this IP family, and Berth supports only one: exclude this address until the pod is gone \
+                               (`berthctl vswitch set NAME --add-exclude ADDRESS`, or `exclude` in the VSwitch object)";
+                    rows.push(row(address, Outcome::Conflict, why.to_owned()));
+                }
+                None => wanted.push(address.clone()),
+            }
+        }
+        let (outcome, reason) = match (wanted.is_empty(), self.is_tried) {
+            (true, _) => return Ok(rows),
+            (false, true) => (Outcome::ToAdopt, String::new()),
+            (false, false) => self.adopt(attachment, &wanted).await?,
+        };
+        let adopted = wanted.iter();
+        rows.extend(adopted.map(|address| row(address, outcome, reason.clone())));
+        Ok(rows)
+    }
+
+    /// Checks an address against the ledger. Returns the outcome and its reason if the address
+    /// needs no allocation or conflicts with one. Returns `None` if it should be allocated.
+    async fn stands(
+        &self,
+        attachment: &Attachment,
+        address: &str,
+    ) -> Result<Option<(Outcome, String)>, Error> {
+        let request = v1::WhoHasRequest {
+            address: address.to_owned(),
+            ..Default::default()
+        };
+        let standing = self.session.client().who_has(request).await?;
+        if standing.vswitch.is_empty() {
+            let why =
+                "no vSwitch contains this address, so Berth never gives it out; it needs no import";
+            return Ok(Some((Outcome::Outside, why.to_owned())));
+        }
+        if standing.state() == v1::AddressState::Excluded {
+            let why = format!(
+                "vSwitch {} excludes this address, so Berth never gives it out; it needs no import",
+                standing.vswitch
+            );
+            return Ok(Some((Outcome::Outside, why)));
+        }
+        let Some(holder) = standing.allocation else {
+            let why = "the pod that had this address has ended since an earlier import, so the address is not imported again".to_owned();
+            let has_ended = !attachment.stands && self.has_ended(attachment, address).await?;
+            return Ok(has_ended.then_some((Outcome::LeftOver, why)));
+        };
+        if holder.attachment.as_ref() == Some(&self.key(attachment)) {
+            return Ok(Some((Outcome::Adopted, String::new())));
+        }
+        let pod = holder.pod.unwrap_or_default();
+        let container = holder.attachment.unwrap_or_default().container_id;
+        let name = match pod.name.is_empty() {
+            true => format!("container {container}"),
+            false => format!("pod {}/{}", pod.namespace, pod.name),
+        };
+        let why = format!(
+            "{name} on node {} has the same address: delete one of the two pods",
+            holder.node
+        );
+        Ok(Some((Outcome::Conflict, why)))
+    }
+
+    /// Returns true if the history shows that Berth has already released this address for this
+    /// container. That means that the container has ended, and host-local's file remains only
+    /// because nothing deletes it any more.
+    async fn has_ended(&self, attachment: &Attachment, address: &str) -> Result<bool, Error> {
+        let request = v1::ListHistoryRequest {
+            subject: Some(Subject::Address(address.to_owned())),
+            newest_first: true,
+            page_size: EVENTS_MAX,
+            ..Default::default()
+        };
+        let history = self.session.client().list_history(request).await?;
+        let mut changes = history.groups.iter().flat_map(|group| &group.changes);
+        let is_its = |key: &str| key.split('/').any(|part| part == attachment.container_id);
+        Ok(changes.any(|row| row.kind == "allocation" && row.after.is_empty() && is_its(&row.key)))
+    }
+
+    /// Allocates `addresses` to the attachment. If that is refused for the pod, retries without the
+    /// pod's identity, since all that matters is that no other pod gets the addresses.
+    async fn adopt(
+        &self,
+        attachment: &Attachment,
+        addresses: &[String],
+    ) -> Result<(Outcome, String), Error> {
+        let mut request = v1::AllocateRequest {
+            attachment: Some(self.key(attachment)),
+            pod: Some(attachment.pod.clone()),
+            node: self.machine.node.clone(),
+            boot_id: self.machine.boot_id.clone(),
+            machine_id: berth_conventions::machine::lasting_id(),
+            invoked_at_ms: machine::boot_time_ms()?,
+            requested_addresses: addresses.to_vec(),
+            ..Default::default()
+        };
+        let client = self.session.patient_client();
+        let mut answer = client.allocate(request.clone()).await;
+        if answer.is_err() && attachment.pod != v1::PodIdentity::default() {
+            request.pod = Some(v1::PodIdentity::default());
+            answer = client.allocate(request).await;
+        }
+        match answer {
+            Ok(_) => Ok((Outcome::Adopted, String::new())),
+            Err(error @ CallError::Refused(_)) => {
+                Ok((Outcome::Conflict, Error::from(error).sentence()))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn key(&self, attachment: &Attachment) -> v1::AttachmentKey {
+        v1::AttachmentKey {
+            cluster: self.cluster.clone(),
+            network: attachment.network.clone(),
+            container_id: attachment.container_id.clone(),
+            interface: attachment.interface.clone(),
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! Displays the result of a spreadsheet import: what happened to each row, or would happen in a dry
+//! run.
+
+use serde::Serialize;
+
+use berthctl_common::output::listing::Rows;
+use berthctl_common::output::table;
+use berthctl_common::output::{Document, Format};
+
+/// The maximum number of rows or subnets that the text output lists individually. The other formats
+/// list all of them.
+const NAMED_MAX: usize = 50;
+
+/// The reason for skipping a row that contains only a free address. The text output does not list
+/// these rows individually, because a note summarizes them.
+pub const FREE_ROW: &str = "it has nothing but an address, which stays free";
+
+/// The result of `berthctl import csv`.
+#[derive(Debug, Serialize)]
+pub struct Report {
+    /// True if this was a dry run, so nothing was changed.
+    pub dry_run: bool,
+    /// True if all rows are now in the ledger.
+    pub applied: bool,
+    /// The ledger revision to which this result refers.
+    pub revision: u64,
+    /// Notes on how the files were read, such as ignored columns or a guessed encoding.
+    pub notes: Vec<String>,
+    /// The subnets that the import creates, with the pods that will use each.
+    pub new_subnets: Vec<NewSubnet>,
+    /// The outcome of each row, in the order of the files.
+    pub rows: Vec<Row>,
+    /// The output format, which determines the warnings that are printed to stderr.
+    #[serde(skip)]
+    pub format: Format,
+}
+
+/// A subnet that the import creates.
+#[derive(Debug, Serialize)]
+pub struct NewSubnet {
+    /// The subnet's name, as shown in its row of the report.
+    pub name: String,
+    /// The subnet's CIDRs, one per IP family.
+    pub cidrs: Vec<String>,
+    /// The subnet's zone, from its row or else from `--zone`.
+    pub zone: String,
+    /// The number of existing nodes that can take addresses from the subnet.
+    pub nodes: usize,
+    /// A description of the pods that will get addresses from the subnet.
+    pub used_by: String,
+}
+
+/// The outcome of importing one row of a file.
+#[derive(Debug, Serialize)]
+pub struct Row {
+    /// The file's name as given on the command line. For a workbook, the sheet's name follows in
+    /// brackets.
+    pub file: String,
+    /// The row's number, as a spreadsheet program would show it.
+    pub row: usize,
+    /// What the row describes: "subnet", "reservation" or "claim". Empty if the row could not be
+    /// parsed.
+    pub kind: &'static str,
+    /// The name, CIDR or address range of the object that the row describes.
+    pub name: String,
+    /// What the import does with the row: "create", "change", "keep", "skip", "refuse" or
+    /// "unchecked".
+    pub action: String,
+    /// The reason why the row was refused or skipped.
+    pub cause: String,
+}
+
+impl Row {
+    /// Sets the row's action and the reason for it.
+    pub fn decide(&mut self, action: &str, cause: String) {
+        (self.action, self.cause) = (action.into(), cause);
+    }
+}
+
+impl Report {
+    fn with(&self, action: &str) -> impl Iterator<Item = &Row> {
+        self.rows.iter().filter(move |row| row.action == action)
+    }
+
+    fn counts(&self) -> String {
+        let actions = ["create", "change", "keep", "skip"];
+        let line = |kind: &str| {
+            let counts = actions.map(|action| {
+                self.with(action)
+                    .filter(|row| row.kind == kind)
+                    .count()
+                    .to_string()
+            });
+            [format!("{kind}s")].into_iter().chain(counts).collect()
+        };
+        let header = ["KIND", "NEW", "CHANGED", "UNCHANGED", "SKIPPED"];
+        table::columns(&header, ["subnet", "reservation", "claim"].map(line))
+    }
+
+    /// Formats the table of new subnets and the pods that will use them, with the used subnets
+    /// first. Returns an empty string if there are no new subnets or the import was refused.
+    fn users(&self) -> String {
+        if self.new_subnets.is_empty() || !self.holds() {
+            return String::new();
+        }
+        let (used, unused): (Vec<_>, Vec<_>) =
+            self.new_subnets.iter().partition(|one| one.nodes > 0);
+        let line = |one: &&NewSubnet| {
+            let cidrs = one.cidrs.join(", ");
+            let name = if cidrs.starts_with(&one.name) {
+                cidrs
+            } else {
+                format!("{} ({cidrs})", one.name)
+            };
+            vec![
+                name,
+                one.zone.clone(),
+                one.nodes.to_string(),
+                one.used_by.clone(),
+            ]
+        };
+        let lines = used.iter().chain(&unused).take(NAMED_MAX).map(line);
+        let count = self.new_subnets.len();
+        let mut text = format!(
+            "New subnets that pods will use: {} of {count}\n",
+            used.len()
+        );
+        text += &table::columns(&["SUBNET", "ZONE", "NODES", "USED BY"], lines);
+        if count > NAMED_MAX {
+            text += &format!(
+                "\nand {} more; -o json shows every subnet",
+                count - NAMED_MAX
+            );
+        }
+        text
+    }
+
+    fn causes(&self, action: &str, word: &str) -> Vec<String> {
+        let line = |row: &Row| {
+            let name = if row.name.is_empty() {
+                String::new()
+            } else {
+                format!(" ({} {})", row.kind, row.name)
+            };
+            format!("{} row {}{name} {word}: {}", row.file, row.row, row.cause)
+        };
+        let rows = || self.with(action).filter(|row| row.cause != FREE_ROW);
+        let mut lines: Vec<String> = rows().take(NAMED_MAX).map(line).collect();
+        let more = rows().count() - lines.len();
+        lines.extend((more > 0).then(|| format!("and {more} more; -o wide shows every row")));
+        lines
+    }
+
+    fn verdict(&self) -> String {
+        let unchecked = match self.with("unchecked").count() {
+            0 => String::new(),
+            count => format!(", and {count} more were not checked"),
+        };
+        let changes = self.with("create").chain(self.with("change")).count();
+        match self.with("refuse").count() {
+            0 if changes == 0 => "Nothing to change.".into(),
+            0 if self.dry_run => {
+                "Nothing was changed. Run the command without --dry-run to import these rows."
+                    .into()
+            }
+            0 => format!("Imported (revision {}).", self.revision),
+            refused => format!(
+                "Nothing was imported: {refused} of {} rows were refused{unchecked}. Correct or remove the refused rows, and run the \
+                 command again.",
+                self.rows.len()
+            ),
+        }
+    }
+}
+
+impl Document for Report {
+    fn text(&self) -> String {
+        let mut lines = self.notes.clone();
+        lines.extend(self.causes("skip", "is skipped"));
+        lines.extend(self.causes("refuse", "is refused"));
+        let counts = if self.holds() {
+            self.counts()
+        } else {
+            String::new()
+        };
+        let mut parts = vec![lines.join("\n"), self.users(), counts, self.verdict()];
+        parts.retain(|part| !part.is_empty());
+        parts.join("\n\n")
+    }
+
+    fn listed(&self) -> Option<Rows> {
+        let cells = |row: &Row| {
+            let cells = [
+                &row.file,
+                &row.row.to_string(),
+                row.kind,
+                &row.name,
+                &row.action,
+                &row.cause,
+            ];
+            vec![cells.map(str::to_owned).to_vec()]
+        };
+        Some(Rows {
+            key: "rows",
+            header: &["FILE", "ROW", "KIND", "NAME", "ACTION", "CAUSE"],
+            items: self.rows.iter().map(cells).collect(),
+        })
+    }
+
+    fn left_out(&self) -> Vec<String> {
+        let causes = match self.format {
+            Format::Table | Format::Json | Format::Yaml => return Vec::new(),
+            Format::Wide | Format::Csv => Vec::new(),
+            Format::Name => [
+                self.causes("skip", "is skipped"),
+                self.causes("refuse", "is refused"),
+            ]
+            .concat(),
+        };
+        let users = self.users().lines().map(str::to_owned).collect();
+        [self.notes.clone(), causes, users, vec![self.verdict()]].concat()
+    }
+
+    fn holds(&self) -> bool {
+        self.with("refuse").next().is_none()
+    }
+}

@@ -1,0 +1,289 @@
+//! Compares Whereabouts' pools and reservations with the addresses that the pods actually have.
+//! This module does no I/O.
+//!
+//! A pod's status is authoritative. The pools only contribute the sandbox ID, and the addresses of
+//! pods that do not show theirs yet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use super::definition::Definition;
+use super::group::Group;
+use super::records::{Entry, Records};
+use crate::kubernetes_objects::{Interface, Pod};
+use crate::plan::{Attachment, Known, Plan};
+use crate::report::takeover::Kind;
+
+/// The closing sentence of each message about an inconsistency in Whereabouts' own records.
+pub(super) const PODS_DECIDE: &str =
+    "the import uses the addresses that the pods report, so no action is needed";
+
+/// Maps "NAMESPACE/NAME" to each pod and its interfaces. A pod whose status cannot be parsed has no
+/// interfaces, so the addresses that the pools record for it are adopted.
+pub(super) struct Pods<'a>(BTreeMap<String, (&'a Pod, Vec<Interface>)>);
+
+/// An address that is recorded in a Whereabouts pool.
+#[derive(Clone, Copy)]
+struct Recorded<'a> {
+    address: IpAddr,
+    entry: &'a Entry,
+    pool: &'a str,
+    definition: &'a Definition,
+}
+
+/// The interfaces and addresses that appear in the pods' statuses.
+#[derive(Default)]
+struct Shown<'a> {
+    /// Maps each pod and interface name to whether a Whereabouts pool or Berth confirms the
+    /// interface's addresses.
+    interfaces: BTreeMap<(&'a str, &'a str), bool>,
+    addresses: BTreeSet<IpAddr>,
+}
+
+impl<'a> Pods<'a> {
+    pub(super) fn of(pods: &'a [Pod]) -> Self {
+        let read = |pod: &'a Pod| (pod.path(), (pod, pod.interfaces().unwrap_or_default()));
+        Self(pods.iter().map(read).collect())
+    }
+}
+
+/// Compares the pools of one group of NetworkAttachmentDefinitions with the pods. Adds the
+/// attachments to import, and any problems, to `plan`.
+pub(super) fn compare(
+    group: &Group,
+    (records, pods): (&Records, &Pods),
+    known: &Known,
+    plan: &mut Plan,
+) {
+    let mut recorded = Vec::new();
+    for pool in &group.pools {
+        let (definition, name) = (group.owner(pool), pool.name.as_str());
+        let entries = pool
+            .entries
+            .iter()
+            .filter(|(at, _)| group.definitions.iter().any(|one| one.contains(*at)));
+        recorded.extend(entries.map(|(address, entry)| Recorded {
+            address: *address,
+            entry,
+            pool: name,
+            definition,
+        }));
+    }
+    let mut only_reserved = compare_reservations(group, records, &recorded, plan);
+    let mut left: BTreeMap<_, _> = recorded
+        .iter()
+        .map(|one| ((one.entry.podref.as_str(), one.address), *one))
+        .collect();
+    let mut shown = Shown::default();
+    for (path, (pod, interfaces)) in &pods.0 {
+        for interface in interfaces {
+            let Some((mut attachment, definition)) = attachment(group, pod, interface) else {
+                continue;
+            };
+            let mut is_confirmed = false;
+            for address in attachment.addresses.clone() {
+                shown.addresses.insert(address);
+                if let Some(own) = left.remove(&(path.as_str(), address)) {
+                    name_sandbox(&mut attachment, definition, own.entry);
+                    is_confirmed = true;
+                } else if known.has(&attachment.pod, address) {
+                    is_confirmed = true;
+                } else if !attachment.is_terminating {
+                    let message = format!(
+                        "{} has this address, but no IPPool records it: Whereabouts could assign it again. The import adopts \
+                         the address, so no other action is needed",
+                        attachment.name()
+                    );
+                    plan.note(Kind::Untracked, Some(address), message);
+                }
+            }
+            shown
+                .interfaces
+                .insert((path, &interface.name), is_confirmed);
+            plan.attachments.push(attachment);
+        }
+    }
+    // Also consider addresses that only have a reservation, if their pod shows no interfaces yet.
+    // Whereabouts assigns an address even if it could write only the reservation and not the pool.
+    only_reserved.retain(|one| {
+        let pod = pods.0.get(&one.entry.podref);
+        pod.is_some_and(|(_, interfaces)| interfaces.is_empty())
+            && !shown.addresses.contains(&one.address)
+    });
+    compare_rest(left.into_values().chain(only_reserved), pods, &shown, plan);
+}
+
+/// Builds the attachment to import for a pod's interface. Returns `None` if the interface belongs
+/// to another network, or has no address in its network's subnets.
+fn attachment<'a>(
+    group: &'a Group,
+    pod: &Pod,
+    interface: &Interface,
+) -> Option<(Attachment, &'a Definition)> {
+    let definition = group
+        .definitions
+        .iter()
+        .find(|one| one.name == interface.network)?;
+    let mut addresses = interface.addresses.clone();
+    addresses.retain(|at| definition.contains(*at));
+    addresses.first()?;
+    let attachment = Attachment {
+        space: definition.space.clone(),
+        ..Attachment::without_container(pod, &interface.name, addresses)
+    };
+    Some((attachment, definition))
+}
+
+/// Sets the attachment's real network name and container ID from the pool entry, if it has an ID.
+/// With the same key as the container runtime, a DEL or a newer sandbox releases the addresses
+/// immediately.
+fn name_sandbox(attachment: &mut Attachment, definition: &Definition, entry: &Entry) {
+    if !entry.id.is_empty() {
+        attachment.network.clone_from(&definition.network);
+        attachment.container_id.clone_from(&entry.id);
+    }
+}
+
+/// Handles the pool entries whose address does not appear in any pod's status. Each is either a
+/// leak, or belongs to a sandbox that is still being set up.
+fn compare_rest<'a>(
+    rest: impl Iterator<Item = Recorded<'a>>,
+    pods: &Pods,
+    shown: &Shown,
+    plan: &mut Plan,
+) {
+    let mut starting: BTreeMap<(&str, &str, &str), Attachment> = BTreeMap::new();
+    for Recorded {
+        address,
+        entry,
+        pool,
+        definition,
+    } in rest
+    {
+        let Entry { id, podref, ifname } = entry;
+        let mut leak = |why: &str| {
+            plan.note(
+                Kind::Leak,
+                Some(address),
+                format!(
+                    "IPPool {pool} allocates this address to pod {podref}, which {why}; the import ignores this entry, so no action is needed"
+                ),
+            )
+        };
+        let Some((pod, _)) = pods.0.get(podref) else {
+            leak("is gone");
+            continue;
+        };
+        let own = shown.interfaces.range((podref.as_str(), "")..);
+        let mut own = own.take_while(|((path, _), _)| *path == podref);
+        if own.any(|((_, name), is_confirmed)| {
+            (ifname.is_empty() || *name == ifname)
+                && (*is_confirmed || shown.addresses.contains(&address))
+        }) {
+            leak("has a different address");
+            continue;
+        }
+        let attachment = starting.entry((podref, id, ifname)).or_insert_with(|| {
+            let mut attachment = Attachment::without_container(
+                pod,
+                if ifname.is_empty() { "unknown" } else { ifname },
+                vec![address],
+            );
+            if !ifname.is_empty() {
+                name_sandbox(&mut attachment, definition, entry);
+            }
+            Attachment {
+                space: definition.space.clone(),
+                addresses: Vec::new(),
+                ..attachment
+            }
+        });
+        attachment.addresses.push(address);
+    }
+    for attachment in starting.into_values() {
+        let (name, address) = (attachment.name(), Some(attachment.addresses[0]));
+        // Skip a dual-stack sandbox that has only one of its addresses. The frozen pool refuses the
+        // other one, so this sandbox will never start.
+        if attachment.addresses.len() < plan.subnets.len() && !plan.is_impossible {
+            plan.note(
+                Kind::Leak,
+                address,
+                format!("Whereabouts allocated this address to {name}, but none of the other IP family, so the pod cannot start with it; \
+                         it is not imported, and the pod gets new addresses once its network uses Berth"),
+            );
+            continue;
+        }
+        plan.note(
+            Kind::Starting,
+            address,
+            format!(
+                "Whereabouts allocated this address to {name}, which does not report it yet; the import assumes that the pod has \
+                 it, so no action is needed"
+            ),
+        );
+        plan.attachments.push(attachment);
+    }
+}
+
+/// Records in `plan` where Whereabouts' reservations disagree with its pools. Returns the reserved
+/// addresses that no pool contains.
+fn compare_reservations<'a>(
+    group: &'a Group,
+    records: &'a Records,
+    recorded: &[Recorded],
+    plan: &mut Plan,
+) -> Vec<Recorded<'a>> {
+    let spaces: BTreeMap<&str, &Definition> = group
+        .definitions
+        .iter()
+        .map(|one| (one.space.as_str(), one))
+        .collect();
+    let mut only_reserved = Vec::new();
+    for (space, definition) in spaces {
+        let mut reserved = records.reservations(space);
+        reserved.retain(|at, _| group.definitions.iter().any(|one| one.contains(*at)));
+        let own = recorded.iter().filter(|one| one.definition.space == space);
+        for one in own.clone() {
+            let (pool, pod) = (one.pool, &one.entry.podref);
+            let why = match reserved.get(&one.address) {
+                Some(other) if other.podref != *pod => {
+                    format!(
+                        "its OverlappingRangeIPReservation names pod {}",
+                        other.podref
+                    )
+                }
+                None if one.definition.has_reservations => {
+                    "it has no OverlappingRangeIPReservation".to_owned()
+                }
+                _ => continue,
+            };
+            plan.note(
+                Kind::Mismatch,
+                Some(one.address),
+                format!(
+                    "IPPool {pool} allocates this address to pod {pod}, but {why}; {PODS_DECIDE}"
+                ),
+            );
+        }
+        for one in own {
+            reserved.remove(&one.address);
+        }
+        for (address, entry) in reserved {
+            plan.note(
+                Kind::Mismatch,
+                Some(address),
+                format!(
+                    "an OverlappingRangeIPReservation holds this address for pod {}, but no IPPool records it; {PODS_DECIDE}",
+                    entry.podref
+                ),
+            );
+            only_reserved.push(Recorded {
+                address,
+                entry,
+                pool: "",
+                definition,
+            });
+        }
+    }
+    only_reserved
+}
