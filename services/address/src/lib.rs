@@ -78,9 +78,9 @@ impl Family {
         }
     }
 
-    /// Returns the family of `address`, treating an IPv4-mapped IPv6 address as IPv4. Cluster
-    /// versions 1 to 4 accepted such addresses, so rows and changes that they stored may still
-    /// contain them.
+    /// Returns the family of `address`, treating an IPv4-mapped IPv6 address such as
+    /// `::ffff:10.0.3.7` as IPv4. Cluster versions 1 to 4 accepted such addresses, so the data that
+    /// they stored may still contain some.
     pub fn counted(address: IpAddr) -> Self {
         Self::of(address.to_canonical())
     }

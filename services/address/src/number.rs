@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The number of `::ffff:0.0.0.0`, the first IPv4-mapped address.
 const MAPPED: u128 = 0xffff_0000_0000;
-/// The number of the last IPv4-mapped address. IPv6 subnets below this number are rejected, so an
-/// IPv6 address never has the same number as an IPv4 address.
+/// The number of `::ffff:255.255.255.255`, the last IPv4-mapped address. Berth rejects IPv6 subnets
+/// below this number, so an IPv6 address never has the same number as an IPv4 address.
 pub const MAPPED_LAST: u128 = 0xffff_ffff_ffff;
 
 /// Converts an IP address to a 128-bit number. An IPv4 address uses its IPv4-mapped IPv6 form.

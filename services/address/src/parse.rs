@@ -222,8 +222,10 @@ fn is_port(text: &str) -> bool {
     number(text).is_some_and(|port| port <= u32::from(u16::MAX))
 }
 
-/// Parses `host` as an IP address. An IPv4-mapped address stays in IPv6 form, because its prefix
-/// length must be read in that form too. `text` is the full input, used in error messages.
+/// Parses `host` as an IP address. `text` is the full input, which error messages quote.
+///
+/// An IPv4-mapped address is returned in its IPv6 form. The caller needs that form to interpret a
+/// prefix length, as in "::ffff:10.0.3.0/120".
 fn host_of(host: &str, text: &str) -> Result<IpAddr, Error> {
     let host = trimmed(host);
     if let Ok(address) = host.parse() {
@@ -272,9 +274,9 @@ fn joined(written: IpAddr, length: u8) -> Option<IpNet> {
     IpNet::new(address, length).ok()
 }
 
-/// Returns true if `network` denotes a whole network rather than one host, because its host bits
-/// are all zero. Networks of one or two addresses never count, because they have no separate
-/// network address.
+/// Returns true if `network` denotes a whole network, such as 10.0.3.0/24, rather than one host,
+/// such as 10.0.3.7/24. A network of one or two addresses always counts as a host, because it has
+/// no separate network address.
 fn is_whole_network(network: IpNet) -> bool {
     network.prefix_len() + 1 < network.max_prefix_len() && network.addr() == network.network()
 }

@@ -1,5 +1,5 @@
-//! Parses and evaluates the `beside` setting, which selects the pods that Berth serves when it runs
-//! alongside another pod network. This module does no I/O.
+//! Parses and evaluates the setting named `beside`. When Berth runs alongside another pod network,
+//! this setting selects the pods that Berth serves. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -11,8 +11,9 @@ use crate::annotations::{NETWORKS, OWN};
 const EVERY_NAMESPACE: &str = "*";
 /// The maximum length of a namespace name in Kubernetes.
 const NAMESPACE_BYTES_MAX: usize = 63;
-/// The names of the annotations that request an address, with the `berth.io/` prefix and all
-/// separators removed. Berth's other annotations only modify such a request.
+/// The annotations with which a pod requests an address from Berth. Each name is given without the
+/// `berth.io/` prefix and without separators, so `berth.io/static-address` appears as
+/// "staticaddress". Berth's other annotations only modify such a request.
 const REQUESTS: [&str; 4] = ["address", "staticaddress", "claim", "vswitch"];
 
 /// Selects which new pods Berth serves when it runs alongside another pod network.

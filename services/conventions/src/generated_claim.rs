@@ -1,11 +1,13 @@
-//! Builds and parses the names of the IPClaim objects that the operator generates. A generated
-//! object only displays an existing claim. Unlike an IPClaim that a user writes, it does not
-//! request one.
+//! Builds and parses the names of the IPClaim objects that the operator generates.
+//!
+//! A claim reserves a static address. A user requests a claim by writing an IPClaim object. A
+//! generated object requests nothing: it only makes an existing claim visible in Kubernetes.
 
 /// Set by the operator as a label on the IPClaims that it generates.
 pub const LABEL: &str = "berth.io/generated";
 const PREFIX: &str = "generated.";
-/// The maximum number of characters of a claim's identity that are copied into the object's name.
+/// The maximum number of characters that a generated object's name takes from the claim's identity,
+/// such as "key=vip".
 const SLUG_CHARS_MAX: usize = 63;
 
 /// Returns the name of the generated IPClaim object for a claim. For example, the claim "key=vip"

@@ -5,14 +5,16 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 const MACHINE_ID_FILE: &str = "/etc/machine-id";
-/// The file that holds a transient machine ID. systemd mounts it over `/etc/machine-id` until the
-/// ID has been saved to disk. The file still exists after that, so its presence alone does not mean
-/// that the ID is transient.
+/// The file in which systemd keeps a machine ID that has not been saved to disk yet. Until the ID
+/// is saved, systemd mounts this file over `/etc/machine-id`. The file remains afterwards, so its
+/// presence alone does not mean that the ID is transient.
 const PASSING_MACHINE_ID_FILE: &str = "/run/machine-id";
 
-/// Returns the content of `/etc/machine-id` without validating it, so it may be a dummy value such
-/// as "uninitialized". Returns `None` if the file is empty or unreadable. For example, a container
-/// runtime creates a directory at this path if the host has no file to mount.
+/// Returns the content of `/etc/machine-id` without validating it. The content may be a dummy value
+/// such as "uninitialized".
+///
+/// Returns `None` if the file is empty or unreadable. That happens, for example, if the host has no
+/// such file, because the container runtime then mounts a directory in its place.
 pub fn raw_id() -> Option<String> {
     let text = fs::read_to_string(MACHINE_ID_FILE).ok()?;
     Some(text.trim().to_owned()).filter(|text| !text.is_empty())

@@ -13,12 +13,12 @@ pub const OPERATOR: &str = "operator/rebuild";
 /// The annotation on the servers' StatefulSet that records the progress of a restore or recovery.
 /// It is updated in the same patch as the replica count, so the two are always consistent.
 pub const PROGRESS: &str = "berth.io/rebuild";
-/// How long the progress annotation of a restore or recovery stays valid, in seconds. An older
-/// annotation is assumed to be left over from a run that a user finished manually.
+/// How long the `PROGRESS` annotation stays valid, in seconds. If the annotation is older, we
+/// assume that a user has finished that restore or recovery by hand and left the annotation behind.
 pub const PROGRESS_LASTS_S: u64 = 24 * 3_600;
 
-/// The name of the ConfigMap that describes the backup copies of claims and settings that the
-/// operator stores in Kubernetes.
+/// The name of the ConfigMap that describes the operator's backup copies. The operator keeps these
+/// copies of Berth's claims and settings in Kubernetes Secrets.
 pub const COPY: &str = "berth-copy";
 /// The ConfigMap key that describes the newest backup copy of the claims and settings. It is also
 /// the name of the mounted file.
@@ -29,14 +29,15 @@ pub const PREVIOUS: &str = "previous";
 /// many for each copy.
 pub const PARTS_MAX: usize = 8;
 
-/// An instruction in a server's bootstrap file to create a new cluster from the data that has
-/// survived.
+/// An instruction that tells a server to create a new Berth cluster from the data that survived the
+/// loss of the old one. The server reads the instruction from its bootstrap file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Order {
     /// The new cluster's id.
     pub cluster: String,
-    /// The revision of the newest copy of the claims and settings in Kubernetes. The server waits
-    /// for this revision, because mounted files are updated with a delay.
+    /// The revision of the newest backup copy of the claims and settings that is stored in
+    /// Kubernetes. The server reads that copy from mounted files, which the kubelet updates with a
+    /// delay. It therefore waits until the files have this revision.
     pub copy_revision: u64,
 }
 

@@ -5,8 +5,8 @@
 pub const POD: &str = "berth.io/pod";
 /// The extended resource that counts how many member ENIs fit on a node's trunk ENI.
 pub const MEMBER_ENI: &str = "berth.io/member-eni";
-/// The extended resource that counts how many ordinary (non-static) pods a node can give both an
-/// address and room on an ENI.
+/// The extended resource that counts how many pods without a static address a node can serve. Each
+/// such pod needs both a free address and room on an ENI.
 pub const NEW_ADDRESS: &str = "berth.io/new-address";
 /// The prefix of the extended resources that work like [`NEW_ADDRESS`], but count only pods of one
 /// vSwitch. The vSwitch's name follows the prefix. With a suffix such as `.static`, the resource
