@@ -122,8 +122,8 @@ pub fn run<M: StateMachine, S: LogStore>(
     Ok((Handle::new(sender, INBOX_MAX, shared), running))
 }
 
-/// Passes the effect of a just-replayed entry to the event callback. Other outputs, such as
-/// membership changes, stay queued until the raft thread first processes its outputs.
+/// Takes the effect of the entry that was just replayed, and passes it to the event callback. Other
+/// outputs, such as membership changes, stay queued. The raft thread handles them when it starts.
 fn pass_on<M: StateMachine>(outputs: &mut Vec<Output<M>>, sink: &mut Sink<M>) {
     match outputs.pop() {
         Some(Output::Applied {

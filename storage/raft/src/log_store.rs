@@ -82,8 +82,8 @@ pub struct SnapshotMeta {
 pub struct Loaded {
     /// Raft's term, vote and commit index. All are zero if they were never written.
     pub hard_state: HardState,
-    /// The membership as of `snapshot` or of the last applied membership change, whichever is
-    /// later.
+    /// The cluster's voters and learners. They come from `snapshot` or from the last applied
+    /// membership change, whichever is later.
     pub membership: Membership,
     /// The newest complete snapshot.
     pub snapshot: Option<SnapshotMeta>,
@@ -99,8 +99,8 @@ pub struct Loaded {
 // === impl Loaded ===
 
 impl Loaded {
-    /// Returns true if this store has never been part of a cluster. The hard state need not be
-    /// checked, because a replica only votes once it has a snapshot.
+    /// Returns true if this store has never been part of a cluster. There is no need to check the
+    /// hard state (term and vote), because a replica only votes once it has a snapshot.
     pub fn is_empty(&self) -> bool {
         self.snapshot.is_none() && self.entries.is_empty() && self.truncated_index == 0
     }
@@ -117,9 +117,9 @@ pub struct Batch {
     pub hard_state: Option<HardState>,
     /// The new membership, if a membership change was applied.
     pub membership: Option<Membership>,
-    /// Installs a snapshot whose chunks were written earlier with `stage_chunk`, making it the
-    /// newest one. This happens atomically with the batch's membership and hard state. If
-    /// `reset_log` is set, the log is also emptied and continues after the snapshot's index.
+    /// A snapshot to install as the store's newest one. Its chunks must have been written earlier
+    /// with `stage_chunk`. It is installed atomically with the batch's membership and hard state.
+    /// If `reset_log` is set, the log is also emptied, and continues after the snapshot's index.
     pub snapshot: Option<InstallSnapshot>,
     /// Removes the log entries up to and including the given `(index, term)`. The amount removed
     /// per batch is limited.
@@ -150,8 +150,8 @@ pub trait LogStore: Send + 'static {
     /// Writes chunk `number` of the snapshot at `index`, without installing the snapshot. The chunk
     /// is only guaranteed to be durable after the `write` that installs the snapshot.
     ///
-    /// The store must keep the chunk until a snapshot at or above `index` is installed or the store
-    /// is closed, so that an interrupted download can resume.
+    /// The store must keep the chunk, so that an interrupted download can resume. It may drop the
+    /// chunk once it is closed, or once a newer snapshot is installed.
     fn stage_chunk(&mut self, index: u64, number: u32, chunk: &[u8]) -> Result<(), Error>;
 
     /// Reads chunk `number` of the installed snapshot at `index`. Returns an error if a newer
@@ -159,8 +159,8 @@ pub trait LogStore: Send + 'static {
     fn read_chunk(&self, index: u64, number: u32) -> Result<Bytes, Error>;
 
     /// Does one short step of background maintenance, which must not change any readable data.
-    /// Returns true if there is more to do. The driver calls this once a second, and again almost
-    /// at once after `true`.
+    /// Returns true if there is more to do. The driver normally calls this once a second. If it
+    /// returns true, the driver calls it again almost immediately.
     fn tidy(&mut self) -> Result<bool, Error> {
         Ok(false)
     }

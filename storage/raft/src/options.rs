@@ -22,17 +22,17 @@ pub struct Options {
     pub election_ticks: usize,
     /// The number of ticks between a leader's heartbeats. Must be less than `election_ticks`.
     pub heartbeat_ticks: usize,
-    /// The number of entries applied since the last snapshot that triggers a new snapshot.
+    /// A new snapshot is taken once this many entries have been applied since the last snapshot.
     pub snapshot_every_entries: u64,
-    /// How many entries before the newest snapshot are kept in the log, so that a member that lags
-    /// slightly can catch up without a snapshot.
+    /// How many entries the log keeps from before the newest snapshot. They let a member that lags
+    /// slightly catch up without downloading a snapshot.
     pub keep_entries: u64,
-    /// The size of the entries applied since the last snapshot that triggers a new snapshot. This
-    /// bounds the amount of log that a restart must replay. The actual threshold is up to three
-    /// eighths higher, depending on the member.
+    /// A new snapshot is taken once this many bytes of entries have been applied since the last
+    /// snapshot. This bounds the amount of log that a restart must replay. The actual threshold
+    /// differs from member to member, and is up to three eighths higher.
     pub snapshot_every_bytes: u64,
-    /// The most bytes of entries that are kept in the log from before the newest snapshot. The same
-    /// limit applies to the applied entries that are cached in memory.
+    /// The most bytes of entries that the log keeps from before the newest snapshot. The same limit
+    /// applies to the in-memory cache of applied entries.
     pub keep_bytes: u64,
     /// A learner may be promoted to voter only if it is at most this many entries behind the
     /// leader.
@@ -58,10 +58,10 @@ pub enum Mutant {
     SkipSync,
     /// When a new leader's entries conflict with stored entries, the old entries stay on the disk.
     KeepSuffix,
-    /// After a restart, the replica applies entries again that its snapshot already contains, if
-    /// they are still in the log.
+    /// After a restart, the replica applies entries that are still in the log even if its snapshot
+    /// already contains them. Those entries are therefore applied twice.
     ApplyTwice,
-    /// A sole voter sends messages as the leader before its term and vote are durable.
+    /// A cluster's only voter sends messages as the leader before its term and vote are durable.
     LeadBeforePersist,
     /// A retried read reuses the read context (raft's request id) of the previous attempt.
     ReuseReadContext,
@@ -78,8 +78,8 @@ pub enum Mutant {
     /// A membership change is reported as complete as soon as raft accepts the proposal, before it
     /// is applied.
     CompleteChangeOnPropose,
-    /// Messages that carry a member's id are accepted even if they come from a different data
-    /// directory than the registered one.
+    /// A member's messages are accepted even if the sender uses a different data directory from the
+    /// one that the member is registered with.
     TrustAnyStore,
     /// A restarted replica skips the replay of its log, and treats all committed entries as already
     /// applied.
@@ -93,8 +93,8 @@ pub enum Mutant {
     /// Enables both `ReadWithoutQuorum` and `ServeAfterPause`: the leader answers reads from its
     /// own state, even after the process has stalled.
     ReadAloneAfterPause,
-    /// On startup, the stored commit index is used unchanged, even if it is below the snapshot's
-    /// index because its write was deferred.
+    /// On startup, the replica uses the stored commit index as it is. That index can be below the
+    /// snapshot's index, because writes of the commit index are deferred.
     TrustCommit,
     /// Each batch carries raft's current hard state, whose commit index may refer to entries that
     /// are not written yet.
@@ -102,20 +102,23 @@ pub enum Mutant {
     /// The replica may start an election while a snapshot from the leader is still being written.
     /// This makes raft-rs panic.
     CampaignWhileInstalling,
-    /// A sole voter may start an election before its log is durable. This makes raft-rs panic.
+    /// A cluster's only voter may start an election before its log is durable. This makes raft-rs
+    /// panic.
     CampaignUnsynced,
-    /// Simulates raft-rs failing to leave a joint configuration by itself. This is not a bug in
-    /// this crate: `supervise_joint` must detect the situation and finish the change.
+    /// Simulates a fault in raft-rs: it does not leave a joint configuration by itself. Unlike the
+    /// other variants, this is not a bug in this crate. `supervise_joint` must detect the situation
+    /// and finish the membership change.
     RaftForgetsJoint,
-    /// Neither raft-rs nor this crate's fallback ever leaves a joint configuration.
+    /// A joint configuration is never left. Both the automatic step in raft-rs and this crate's
+    /// fallback for it are disabled.
     JointNeverLeft,
     /// A leader treats entries as committed once they are on its own disk, without waiting for a
     /// quorum.
     CommitAlone,
     /// A member keeps running although its disk has lost entries that it once acknowledged.
     IgnoreRollback,
-    /// When raft-rs silently drops a read because the leader has committed nothing in its term yet,
-    /// the caller never gets an answer.
+    /// raft-rs silently drops a read if the leader has committed nothing in its term yet. With this
+    /// bug, the replica does not notice, so the caller never gets an answer.
     ForgetVanishedRead,
 }
 

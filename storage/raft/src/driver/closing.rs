@@ -8,8 +8,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 /// Wraps a log store, and notifies the matching [`Closed`] when the store is dropped.
 pub(crate) struct Closing<S> {
-    // Fields are dropped in declaration order, so the store is closed before the channel signals
-    // that.
+    // Fields are dropped in declaration order. The store is therefore already closed when dropping
+    // `_open` wakes the waiting caller.
     store: S,
     _open: Sender<Infallible>,
 }

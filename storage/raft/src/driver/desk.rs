@@ -66,11 +66,12 @@ impl<M: StateMachine> Desk<M> {
         })
     }
 
-    /// Converts an output of the replica to an event for the application, and calls the callback of
-    /// the request that the output completes, if any. Returns `None` if the output produces no
-    /// event.
+    /// Converts an output of the replica to an event for the application. If the output completes a
+    /// pending request, also calls that request's callback. Returns `None` if the output produces
+    /// no event.
     ///
-    /// The replica's state machine `N` may be a wrapper around `machine`.
+    /// `machine` is passed to the callbacks of reads. Its type may differ from `N`, because the
+    /// replica may hold it inside a wrapper.
     pub(super) fn event<N>(&mut self, output: Output<N>, machine: &M) -> Option<Event<M>>
     where
         N: StateMachine<Effect = M::Effect>,

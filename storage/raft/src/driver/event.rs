@@ -22,8 +22,9 @@ pub enum Event<M: StateMachine> {
         /// The result that the state machine returned for the entry.
         effect: M::Effect,
     },
-    /// The leader changed, or this leader became able or unable to serve. After a replica loses the
-    /// leadership, the outcome of its pending proposals is unknown.
+    /// This replica's role has changed: there is a different leader, or this leader has started or
+    /// stopped serving requests. When a replica loses the leadership, the outcome of its pending
+    /// proposals is unknown.
     Role(Role),
     /// A proposal was rejected, and is guaranteed never to take effect.
     Dropped {
@@ -38,8 +39,8 @@ pub enum Event<M: StateMachine> {
         /// The membership after the change.
         membership: Membership,
     },
-    /// The state machine's content was replaced by a snapshot from the leader. The entries that the
-    /// snapshot skips over get no `Applied` events.
+    /// A snapshot from the leader has replaced the content of the state machine. No `Applied`
+    /// events are sent for the entries that reached this replica only through the snapshot.
     SnapshotInstalled {
         /// The index of the last log entry that the snapshot covers.
         index: u64,

@@ -28,8 +28,9 @@ pub struct Handle<M: StateMachine> {
 #[error("the server's raft queue is full; try again")]
 pub struct Full;
 
-/// The callback of a linearizable read. It receives the state machine once that is certain to
-/// contain every write that was acknowledged before the read began.
+/// The callback of a linearizable read. It is called with the state machine, once the state is
+/// certain to be up to date. That means that it contains every write that was acknowledged before
+/// the read began.
 pub type Query<M> = Box<dyn FnOnce(Result<&M, ReadRefused>) + Send>;
 /// A callback that receives this replica's current state machine and status. The state may be
 /// stale.
@@ -58,8 +59,8 @@ pub(crate) enum Command<M: StateMachine> {
     Wake,
 }
 
-/// A token that each read holds while it waits in the inbox. The reference count is used to limit
-/// the number of queued reads.
+/// A token that each read holds while it waits in the inbox. Its reference count shows how many
+/// reads are queued, so that their number can be limited.
 pub(crate) type ReadPermit = Arc<()>;
 
 pub(crate) struct ChunkRequest {
@@ -84,8 +85,9 @@ pub(crate) struct Shared {
 // === impl Shared ===
 
 impl Shared {
-    /// Takes the members' store ids last passed to [`Handle::set_known_stores`], as an input for
-    /// the replica. Returns `None` if there has been no update since the previous call.
+    /// Takes the map of store ids that was last passed to [`Handle::set_known_stores`], and wraps
+    /// it as an input for the replica. A store id identifies a member's data directory. Returns
+    /// `None` if the map has not been set since the previous call.
     pub(super) fn new_stores(&self) -> Option<Input> {
         let stores = self.known_stores.lock();
         let stores = stores.unwrap_or_else(PoisonError::into_inner).take();
@@ -118,9 +120,9 @@ impl<M: StateMachine> Handle<M> {
         }
     }
 
-    /// Proposes a log entry. If it is applied, the result arrives as `Event::Applied`. If it is
-    /// definitely rejected, `Event::Dropped` arrives. If this replica loses the leadership in the
-    /// meantime, it is possible that neither event arrives.
+    /// Proposes a log entry. If the entry is applied, its result arrives as `Event::Applied`. If
+    /// the entry is definitely rejected, `Event::Dropped` arrives instead. If this replica loses
+    /// the leadership in the meantime, there may be no event at all.
     pub fn propose(&self, data: Bytes) -> Result<(), Full> {
         self.put(Command::Propose(data))
     }
@@ -160,8 +162,8 @@ impl<M: StateMachine> Handle<M> {
         self.put(Command::Change(change, done))
     }
 
-    /// Reads one chunk of this replica's snapshot at `index`, on behalf of member `to`, which is
-    /// downloading the snapshot. `Status::snapshot` shows which snapshot is the newest.
+    /// Reads one chunk of this replica's snapshot at `index`, for member `to`, which is downloading
+    /// that snapshot. `Status::snapshot` shows which snapshot is the newest.
     pub fn read_chunk(
         &self,
         to: u64,
@@ -177,17 +179,19 @@ impl<M: StateMachine> Handle<M> {
         }))
     }
 
-    /// Reports that the effects of all entries up to `index` are stored durably outside the raft
-    /// log. In Berth, this is the `through_index` of the event history. The log is never compacted
-    /// beyond this index. A value lower than an earlier one is ignored.
+    /// Reports that the application has durably stored the effects of all entries up to `index`,
+    /// outside the raft log. The log is never compacted beyond this index. A value lower than an
+    /// earlier one is ignored.
+    ///
+    /// Berth passes the last index that it has written to its event history (`through_index`).
     pub fn set_durable_elsewhere(&self, index: u64) {
         self.shared
             .durable_elsewhere
             .fetch_max(index, Ordering::AcqRel);
     }
 
-    /// Sets the store id (the identity of the data directory) that each member is registered with.
-    /// Replaces the previous map.
+    /// Tells the replica which data directory each member is registered with. `stores` maps member
+    /// ids to the ids of their data directories, and replaces the previous map.
     pub fn set_known_stores(&self, stores: BTreeMap<u64, StoreId>) {
         *self
             .shared

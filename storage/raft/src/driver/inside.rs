@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 /// A report to the raft thread from the log thread or from a snapshot thread.
 pub(crate) enum Inside {
-    /// The batch with this number and all earlier batches have been written. `sync_micros` is how
-    /// long the write took, or `None` if it needed no sync.
+    /// The batch with this number has been written, and so have all earlier batches. `sync_micros`
+    /// is how long the write took, or `None` if it needed no sync.
     Persisted {
         number: u64,
         sync_micros: Option<u64>,

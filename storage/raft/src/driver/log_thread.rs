@@ -1,6 +1,7 @@
-//! The log thread, which schedules the disk access of a replica. Log writes have priority, and at
-//! most one snapshot chunk is read after each round of writes. Snapshot chunks are written only
-//! when no such work is waiting.
+//! The log thread, which schedules all disk access of a replica.
+//!
+//! Log writes have the highest priority. After each round of log writes, the thread reads at most
+//! one snapshot chunk. It writes snapshot chunks only when no log write or chunk read is waiting.
 
 use super::handle::{ChunkRequest, Command};
 use super::inside::Inside;
@@ -98,8 +99,8 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
     /// Writes the batch on the calling thread, and returns how long that took in microseconds.
     /// Returns `None` without writing if the store is in use or earlier writes are queued.
     ///
-    /// This saves two hand-offs between threads, which together cost more than half as much as a
-    /// disk sync.
+    /// Writing here avoids the switch to the log thread and back. Those two switches cost more than
+    /// half as much as a disk sync.
     pub(crate) fn persist_inline(&self, batch: &Batch) -> Option<Result<u64, Error>> {
         let queue = self.queue();
         if queue.is_busy || !queue.urgent.is_empty() {
@@ -268,8 +269,9 @@ enum Work {
     Tidy,
 }
 
-/// Merges `batch` with as many batches from the front of the queue as can share one write. Returns
-/// the merged batch and the number of the last batch in it.
+/// Merges queued batches into `batch`, taking them from the front of the queue for as long as they
+/// can share one write. Returns the number of the last batch that was merged, and the combined
+/// batch.
 fn gather(mut number: u64, mut batch: Batch, all: &mut VecDeque<Urgent>) -> (u64, Batch) {
     while let Some(Urgent::Persist { .. }) = all.front() {
         let Some(Urgent::Persist {

@@ -2,12 +2,15 @@
 
 use crate::log_store::{Batch, Entry};
 
-/// The most bytes of entries in a merged write. The limit keeps the first batch from being delayed
-/// much by the batches merged into it.
+/// The most bytes of entries in a merged write. Without a limit, merging in later batches could
+/// delay the first batch for a long time.
 const WRITE_BYTES_MAX: usize = 512 * 1024;
 
-/// Merges `next` into `batch` and returns `None`, if writing the result has the same effect as
-/// writing both in order and stays within the size limit. Otherwise returns `next` unchanged.
+/// Tries to merge `next` into `batch`. Returns `None` on success, and otherwise returns `next`
+/// unchanged.
+///
+/// The merged batch must stay within the size limit, and must have the same effect as writing the
+/// two batches in order.
 pub(crate) fn join(batch: &mut Batch, next: Batch) -> Option<Batch> {
     // Never merge a batch that installs a snapshot. It may reset the log or move its start, so the
     // writes before and after it must stay separate.
@@ -19,8 +22,8 @@ pub(crate) fn join(batch: &mut Batch, next: Batch) -> Option<Batch> {
     }
     if let Some(first) = next.entries.first() {
         batch.entries.retain(|entry| entry.index < first.index);
-        // If `next` starts before the first entry of `batch`, it replaces all of those entries. The
-        // `retain` above has then removed them all.
+        // If `next` starts before the first entry of `batch`, it replaces every entry of `batch`.
+        // In that case, the `retain` above has left `batch.entries` empty.
         batch.entries.extend(next.entries);
     }
     batch.hard_state = next.hard_state.or(batch.hard_state);

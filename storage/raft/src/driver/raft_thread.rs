@@ -47,8 +47,8 @@ pub(crate) struct TickClock {
 const DRAIN_MAX: usize = 1024;
 
 /// The raft thread writes to disk itself only if the current loop iteration handled at most this
-/// many commands. With more commands, handing the write to the log thread is worthwhile, because
-/// they all share the cost.
+/// many commands. With more commands, it hands the write to the log thread. The cost of that
+/// hand-over is then spread over many commands.
 const INLINE_COMMANDS_MAX: usize = 4;
 
 /// The raft thread writes to disk itself only while the average sync takes at most this long. A
@@ -116,8 +116,9 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
     }
 
     fn turns(&mut self) -> Stopped {
-        // Process the outputs once before waiting for input. The replay at startup may have left
-        // some, and a sole voter has already started its election.
+        // Process the outputs once before waiting for input, because there may already be some.
+        // They come from replaying the log at startup, or from the election that a cluster's only
+        // voter starts immediately.
         let mut turn = self.work(0);
         loop {
             match turn {

@@ -56,8 +56,10 @@ impl<M: StateMachine> Seat<M> {
         Seat { sink, ..self }
     }
 
-    /// Returns the inputs for values that bypass the inbox and have changed since the last call:
-    /// the members' store ids, and the index up to which entries are durable outside the log.
+    /// Returns inputs for the values that a `Handle` sets directly, without using the inbox. Only
+    /// values that changed since the last call are returned. There are two such values:
+    /// - the id of each member's data directory
+    /// - the index up to which the application has stored the entries' effects outside the log
     pub fn news(&mut self) -> Vec<Input> {
         let durable = self.shared.durable_elsewhere.load(Ordering::Acquire);
         let before = std::mem::replace(&mut self.durable_elsewhere, durable);

@@ -1,10 +1,10 @@
-//! The threads that encode a snapshot or download one (see `fetch`), so that the raft thread does
-//! not have to. They pass the chunks to the log thread, which writes them when it is otherwise
-//! idle.
+//! Background threads that encode a snapshot or download one (see `fetch`), which keeps this slow
+//! work off the raft thread. They pass the chunks to the log thread, which writes them when it is
+//! otherwise idle.
 //!
-//! These threads hold a strong reference to the store only while they hand over a chunk. A thread
-//! that is stuck in a download or a long encoding therefore neither delays the shutdown nor keeps
-//! the store open.
+//! These threads hold a strong reference to the store only while they hand over a chunk. So if one
+//! is stuck in a download or a long encoding, it does not delay the shutdown or keep the store
+//! open.
 
 mod fetch;
 
@@ -24,9 +24,11 @@ use std::time::{Duration, Instant};
 /// The amount added to the encoding thread's nice value, to lower its priority. On Linux, each
 /// thread has its own nice value.
 const NICE: i32 = 10;
-/// How long the encoding thread sleeps after each snapshot chunk. Every sync of the log also
-/// flushes the chunks written before it, so writing chunks slowly keeps those syncs fast. A low
-/// thread priority alone would not limit the number of chunks.
+/// How long the encoding thread sleeps after each snapshot chunk.
+///
+/// Every sync of the log also flushes the snapshot chunks that were written since the previous
+/// sync. Writing chunks slowly therefore keeps the log's syncs fast. A low thread priority alone
+/// would not limit how many chunks each sync has to flush.
 const PAUSE: Duration = Duration::from_micros(400);
 
 #[derive(Debug, thiserror::Error)]
@@ -38,8 +40,8 @@ struct ChunkTooLarge {
     bytes: usize,
 }
 
-/// Starts a thread that encodes the frozen state into snapshot chunks, and passes them to the log
-/// thread for writing.
+/// Starts a thread that encodes a frozen copy of the state machine into snapshot chunks. The thread
+/// passes the chunks to the log thread for writing.
 pub(crate) fn take<M: StateMachine, S: LogStore>(
     disk: Arc<Disk<M, S>>,
     freeze: Freeze<M>,

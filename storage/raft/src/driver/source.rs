@@ -7,12 +7,13 @@ use std::error::Error as StdError;
 
 /// Downloads snapshots from other members. It is called on a dedicated thread, so it may block.
 pub trait SnapshotSource: Send + 'static {
-    /// Downloads the snapshot `meta` from member `from`, starting at chunk number `first`, and
-    /// passes each chunk in order to the callback `chunk`. `first` is above 0 when resuming an
-    /// interrupted download, which may have come from another member.
+    /// Downloads the snapshot `meta` from member `from`, starting at chunk number `first`. Passes
+    /// each chunk, in order, to the callback `chunk`. `first` is above 0 when an interrupted
+    /// download is resumed. The earlier chunks may have come from a different member.
     ///
-    /// Must stop at the first error, including one returned by the callback. Every wait needs a
-    /// timeout, because this member can never catch up while a download hangs.
+    /// An implementation must stop at the first error, including one returned by the callback. It
+    /// must also put a timeout on every wait, because this member cannot catch up while a download
+    /// hangs.
     fn fetch(
         &mut self,
         from: u64,

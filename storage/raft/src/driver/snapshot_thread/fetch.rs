@@ -22,8 +22,8 @@ pub(crate) struct Fetcher {
     partial: Option<Partial>,
 }
 
-/// The first chunks of a snapshot that is being downloaded, in order. Each has also been passed to
-/// the log thread for writing.
+/// The chunks of a snapshot that have been downloaded so far, in order. Each chunk has also been
+/// passed to the log thread for writing.
 struct Partial {
     meta: SnapshotMeta,
     chunks: Vec<Bytes>,
@@ -85,9 +85,11 @@ impl Fetcher {
         Self { source, partial }
     }
 
-    /// Downloads the missing chunks of the snapshot, and returns all its chunks, including those
-    /// from an earlier attempt. If the download is interrupted, the received chunks are kept for
-    /// the next attempt. If it completes with a wrong checksum, they are discarded.
+    /// Downloads the chunks of the snapshot that are still missing. Returns all chunks, including
+    /// those from an earlier attempt.
+    ///
+    /// If the download is interrupted, the received chunks are kept for the next attempt. If the
+    /// download completes but the checksum is wrong, they are discarded.
     fn all<M: StateMachine, S: LogStore>(
         &mut self,
         disk: &Weak<Disk<M, S>>,
