@@ -46,8 +46,9 @@ number!(
     Revision
 );
 number!(
-    /// Identifies one bind, which is one assignment of addresses to a pod interface. It is normally
-    /// the ledger revision of that bind, and is never reused.
+    /// Identifies one assignment of addresses to a pod interface. Such an assignment is called a
+    /// bind. The value is normally the ledger revision that made the assignment, and is never
+    /// reused.
     Generation
 );
 number!(
@@ -88,8 +89,8 @@ number!(
 );
 
 number!(
-    /// Identifies a session of a node's agent. It is the ledger revision that opened the session,
-    /// so a later session has a greater epoch.
+    /// Identifies one session between a node's agent and the servers. The value is the ledger
+    /// revision that opened the session, so a later session has a greater number.
     SessionEpoch
 );
 
@@ -98,16 +99,18 @@ number!(
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EthernetAddress(pub [u8; 6]);
 
-/// The number of cloud jobs that one command can start. It exceeds the number of ENIs of any
-/// instance type, so removing a node can start a job for each ENI.
+/// The maximum number of cloud jobs that one command can start. Removing a node starts a job for
+/// each of its ENIs, so this must exceed the number of ENIs of any instance type.
 const JOBS_PER_COMMAND: u64 = 64;
 
 // === impl JobId ===
 
 impl JobId {
-    /// Builds a job ID from the revision that started the job and the job's index within that
-    /// command. Revisions stay far too small to overflow, because a recovery raises them only to
-    /// about the number of microseconds since 1970.
+    /// Builds a job ID from the revision of the command that started the job, and the job's index
+    /// within that command.
+    ///
+    /// The multiplication does not overflow in practice. The largest revisions occur after a
+    /// recovery, which raises the revision to about the number of microseconds since 1970.
     pub fn of(revision: Revision, place: u8) -> Self {
         let place = u64::from(place) % JOBS_PER_COMMAND;
         Self(
@@ -169,9 +172,9 @@ macro_rules! name {
                 Self::usual(text.as_bytes()).map_or_else(|| Self::checked(text), Ok)
             }
 
-            /// The fast path for creating a name. Returns `None` unless the bytes are a valid ASCII
-            /// name that can be stored without allocating. It uses a lookup table, because
-            /// branching on the random digits of an ID is slow.
+            /// The fast path for creating a name. Succeeds only if the bytes are a valid ASCII name
+            /// that can be stored without allocating. It checks the characters with a lookup table,
+            /// because the CPU cannot predict branches on the random digits of an ID.
             fn usual(bytes: &[u8]) -> Option<Self> {
                 static ALLOWED: LazyLock<[bool; 256]> = LazyLock::new(|| $allowed.ascii());
                 let allowed = &*ALLOWED;
@@ -311,8 +314,8 @@ name!(
     TemplateName, "claim template", 253, Text<22>, PLAIN, false
 );
 name!(
-    /// The key of a claim that is not tied to a pod name. A pod requests the claim by giving this
-    /// key in an annotation.
+    /// The key of a claim (a reservation of static addresses) that is not tied to a pod name. A pod
+    /// requests such a claim by naming the key in an annotation.
     ClaimKey, "claim key", 63, Text<22>, PLAIN, false
 );
 name!(
@@ -420,8 +423,8 @@ name!(
     Owner, "owner", 128, Text<22>, WORDS, false
 );
 name!(
-    /// Identifies a problem that `berthctl check` reports, by its reason and subject. An example is
-    /// "AgentSilent/Node/worker-1".
+    /// Identifies a problem that `berthctl check` reports. It consists of the kind of problem and
+    /// the affected object, as in "AgentSilent/Node/worker-1".
     FindingId, "finding", 768, Text<22>, WORDS, false
 );
 name!(
@@ -460,8 +463,8 @@ impl NodeName {
         Self::said(text).is_ok_and(|said| said.as_str().eq_ignore_ascii_case(self.as_str()))
     }
 
-    /// Returns the name in lower case. Stored names may contain capitals, because releases up to
-    /// cluster version 4 did not normalize them.
+    /// Returns the name in lower case. A stored name may contain capitals, because Berth did not
+    /// convert names to lower case until cluster version 5.
     pub fn small(&self) -> Self {
         Self(Text::new(&self.as_str().to_ascii_lowercase()))
     }

@@ -1,7 +1,8 @@
 //! The rows of the ledger, which each replica keeps in memory and writes to snapshots.
 //!
-//! A command takes effect only by computing [`Change`]s of rows and installing them. So replaying
-//! the changes in the history reproduces the state (invariant H2).
+//! A command never modifies a row directly. It computes a list of [`Change`]s, which the ledger
+//! then installs. Replaying the changes that the history records therefore reproduces the state
+//! (invariant H2).
 
 use crate::address::{AddressRange, NetworkKind, Subnet};
 use crate::event::Writer;
@@ -91,8 +92,9 @@ stored! {
         /// The cloud's ID of the vSwitch, which is unique. ENIs can be created only in a vSwitch
         /// that has such an ID.
         pub cloud: Option<CloudVSwitchId> = 9 => unhashed,
-        /// Whether the vSwitch uses the fencing mode `lease`, in which a node blocks its static
-        /// addresses when its session expires. See [`VSwitch::fencing`].
+        /// Whether the vSwitch uses the fencing mode `lease`. In that mode, a node that loses
+        /// contact with the servers blocks its pods' static addresses, so that they can safely move
+        /// to another node. See [`VSwitch::fencing`].
         pub lease: Lease = (default 10) => unhashed,
         /// Tags, reservations, allowed namespaces and other optional settings. `None` if the
         /// vSwitch has none of them.
@@ -100,8 +102,9 @@ stored! {
         /// The settings for masquerading and for announcing addresses outside the cluster. Only a
         /// routed vSwitch can have them.
         pub outside: Outside = (default 480) => (hash_outside),
-        /// Whether the vSwitch uses the fencing mode `overlay`, in which the other nodes drop the
-        /// packets of an evicted pod. Allowed only on a routed vSwitch without `lease`.
+        /// Whether the vSwitch uses the fencing mode `overlay`. In that mode, when a static address
+        /// is taken away from a pod, the other nodes drop that pod's packets. Allowed only on a
+        /// routed vSwitch that does not use `lease`.
         pub overlay_fencing: bool = 680 => (hash_overlay_fencing),
     }
 }
@@ -128,8 +131,8 @@ stored! {
         /// How many warm (pre-allocated) addresses the node keeps for each IP family. It is 0 for a
         /// node in a pool, because the pool's settings apply instead.
         pub warm_target: u32 = 8 => (hash_warm_target),
-        /// The node's pool, if any. A node in a pool has its instance ID as its identity, and its
-        /// pods' addresses are on ENIs.
+        /// The node's pool, if any. If the node is in a pool, then `identity` is its cloud instance
+        /// ID, and its pods get their addresses from ENIs.
         pub pool: Option<NodePoolId> = 9 => unhashed,
         /// True if the node was added automatically from its Kubernetes Node object. Such a node is
         /// removed together with that object, whereas a manually registered node stays.
@@ -137,20 +140,22 @@ stored! {
         /// The addresses and port to which other nodes send packets for this node's pods. `None`
         /// until the agent has reported them.
         pub endpoint: Option<NodeEndpoint> = 11 => (hash_endpoint),
-        /// The UID of the Kubernetes Node object under which this machine last reported, or `None`
-        /// if unknown.
+        /// The UID of the Kubernetes Node object that this machine last reported as its own, or
+        /// `None` if unknown.
         pub uid: Option<NodeUid> = 12 => (hash_uid),
         /// The security groups of the node's cloud instance, sorted. Empty if unknown. To get the
         /// groups for the node's ENIs, use [`NodePool::groups_of`].
         pub security_groups: Vec<SecurityGroup> = 13 => (hash_security_groups),
-        /// The node's reduced ENI capacity, if ENIs of other systems occupy some slots or the
-        /// instance was downsized. `None` if the full capacity is usable.
+        /// The ENI capacity that Berth can really use, if that is less than the full capacity. This
+        /// happens if other systems have attached ENIs, or if the instance was downsized.
         pub usable: Option<Room> = 20 => (hash_usable),
-        /// The node's fencing state: the pods with static addresses that it must block, and the
-        /// networks in which other nodes can block its pods instead.
+        /// The state for cutting off a pod whose static address moves to another node. It lists the
+        /// pods that this node must block, and the networks in which the other nodes can block them
+        /// instead.
         pub fences: Fences = (default 680) => (hash_fences),
-        /// The last recovery in which this node reported its running pods itself, identified by
-        /// [`Recovery::began`]. Recorded only for nodes in a pool.
+        /// After a recovery from a backup, each node reports its running pods. This is the last
+        /// recovery for which this node sent that report itself, identified by [`Recovery::began`].
+        /// Recorded only for nodes in a pool.
         pub reported_in: Option<Revision> = 810 => (hash_reported),
     }
 }
@@ -200,24 +205,27 @@ impl Node {
         self.pool.is_none() && self.name.is_said(self.identity.as_str())
     }
 
-    /// Returns true if the node's identity was given by its own machine or by the user who
-    /// registered it.
+    /// Returns true if the node's identity came from the machine itself, or from the user who
+    /// registered the node.
     ///
-    /// That is not the case if the identity is just the node's name, or if the node joined a pool
-    /// automatically. The identity is then an instance ID taken from Kubernetes, which the agent
-    /// may not have.
+    /// Returns false in two cases:
+    /// - The identity is just the node's name.
+    /// - The node joined a pool automatically. Its identity is then an instance ID from Kubernetes,
+    ///   which the agent may not know.
     pub fn names_its_machine(&self) -> bool {
         !(self.is_known_by_name() || self.joined && self.pool.is_some())
     }
 }
 
-/// A special value of `Allocation::parameters` for a running sandbox that was imported or adopted
-/// after a recovery, so that the parameters of its ADD are unknown. No real digest has this value.
+/// A special value of `Allocation::parameters`, which means that the parameters of the sandbox's
+/// ADD are unknown. This applies to running sandboxes that were imported, or that a node reported
+/// after a recovery. No real digest has this value.
 pub const UNKNOWN_PARAMETERS: [u8; 16] = [0xff; 16];
 
-/// A special value of `Allocation::parameters` for an interface that got its addresses in advance,
-/// together with another interface of the same sandbox. The first ADD for this interface and the
-/// same pod takes the allocation over. No real digest has this value.
+/// A special value of `Allocation::parameters`, which means that the interface has not had its own
+/// ADD yet. It got its addresses in advance, during the ADD for another interface of the same
+/// sandbox. Its first ADD takes over the allocation, provided that the pod is the same. No real
+/// digest has this value.
 pub const BOUND_AHEAD: [u8; 16] = [0xfe; 16];
 
 stored! {
@@ -251,12 +259,14 @@ stored! {
         pub bound_at_ms: u64 = 12,
         /// The wall-clock time at which the addresses were assigned. Used only for display.
         pub bound_wall_ms: u64 = 13,
-        /// True for the inactive one of the two sandboxes in a live migration of a virtual machine.
-        /// It lists the addresses, but they are bound to the other sandbox.
+        /// True if this sandbox is on standby in a live migration of a virtual machine. During a
+        /// migration, two sandboxes list the same addresses, but the addresses are bound only to
+        /// the active one.
         pub is_standby: bool = 220 => late,
         /// The pod's chain of owners, if the operator has reported it from Kubernetes.
         pub owners: Option<Owners> = 660 => (hash_owners),
-        /// The ID of the machine that `boot` refers to, if the CNI plugin sent it.
+        /// The ID of the machine that the sandbox runs on, if the CNI plugin sent it. `boot` is a
+        /// boot ID of this machine.
         pub machine: Option<MachineId> = 830 => (hash_machine),
     }
 }
@@ -265,8 +275,8 @@ fn hash_machine(row: &Allocation, to: &mut Writer<'_>) {
     to.marked(83, &row.machine);
 }
 
-/// Hashes the owners, if set. They get their own marker byte to distinguish them from `is_standby`,
-/// which is also hashed only when set.
+/// Hashes `owners`, if set. Both `owners` and `is_standby` are hashed only when set, so a marker
+/// byte is needed to tell them apart.
 fn hash_owners(row: &Allocation, to: &mut Writer<'_>) {
     if let Some(owners) = &row.owners {
         to.no_text(66);
@@ -275,8 +285,8 @@ fn hash_owners(row: &Allocation, to: &mut Writer<'_>) {
 }
 
 stored! {
-    /// Records a DEL, so that a delayed ADD is refused if it is for the same interface and was
-    /// invoked earlier in the same boot.
+    /// Records that a pod interface was deleted by a CNI DEL. An ADD that was invoked before that
+    /// DEL (in the same boot) may still arrive late. This row lets the ledger refuse such an ADD.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Tombstone {
         /// The pod interface that was deleted.
@@ -308,8 +318,9 @@ stored! {
 }
 
 stored! {
-    /// A registered server (Raft member). The row includes the ID of its data directory, so that a
-    /// server with a wiped or different directory cannot take its place.
+    /// A registered server (Raft member). The row includes the ID of the server's data directory.
+    /// This prevents a server from rejoining as the same member after its directory was wiped or
+    /// replaced.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Member {
         /// The member's Raft ID.
@@ -334,16 +345,18 @@ stored! {
     pub struct Cluster {
         /// The cluster version, which determines the format and the features that the log may use.
         pub version: ClusterVersion = 1,
-        /// A unique number that distinguishes this ledger's ENIs from those of another cluster with
-        /// the same cluster ID. A restore keeps it. It is 0 until it has been set.
+        /// A unique number for the tag that marks this cluster's ENIs in the cloud. It keeps them
+        /// apart from the ENIs of another cluster with the same cluster ID. Restoring a backup does
+        /// not change it. It is 0 until it has been set.
         pub uid: u64 = 2 => late,
         /// True if all ENIs are to be returned to the cloud, and no new ENIs may be created.
         pub is_released: bool = 3 => (hash_released),
         /// The time of installation, in ms since 1970. It distinguishes installations that have the
         /// same cluster ID. It is 0 for a cluster that was created before cluster version 8.
         pub founded_wall_ms: u64 = 4 => (hash_founded),
-        /// The last recovery after which this ledger was allowed to change all its ENIs again,
-        /// identified by its first revision. See [`crate::ledger::CloudGate`].
+        /// After a recovery from a backup, the ledger is at first restricted from changing its
+        /// ENIs. This is the last recovery for which that restriction was lifted, identified by the
+        /// recovery's first revision. See [`crate::ledger::CloudGate`].
         pub took_over_in: Option<Revision> = 810 => (hash_took_over),
         /// The most recent jump of the leader's wall clock, if any.
         pub clock_step: Option<ClockStep> = 811 => (hash_clock_step),
@@ -351,7 +364,8 @@ stored! {
 }
 
 stored! {
-    /// A jump of the wall clock from which the history's events get their timestamps.
+    /// A sudden jump of the leader's wall clock. It is recorded because that clock provides the
+    /// timestamps of the events in the history.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct ClockStep {
         /// The revision of the first event after the jump. The ledger fills this in.
@@ -371,7 +385,7 @@ stored! {
 // === impl Cluster ===
 
 impl Cluster {
-    /// Returns the value of the cloud tag that marks the ENIs created under this cluster ID.
+    /// Returns the value of the cloud tag that marks an ENI as belonging to this cluster.
     pub fn cloud_owner(&self, id: &ClusterId) -> String {
         match self.uid {
             0 => id.to_string(),
@@ -382,8 +396,8 @@ impl Cluster {
 
 // Custom hash functions for fields that are not hashed in the default way.
 
-/// Hashes the vSwitch's network kind, cloud ID and lease setting. If neither a cloud ID nor a lease
-/// was ever set, the bytes are the same as in the first release.
+/// Hashes the vSwitch's network kind, cloud ID and lease setting. A vSwitch that never had a cloud
+/// ID or a lease hashes to the same bytes as in the first release.
 fn hash_network(row: &VSwitch, to: &mut Writer<'_>) {
     if row.lease != Lease::default() {
         to.leased();
@@ -415,8 +429,8 @@ fn hash_warm_target(row: &Node, to: &mut Writer<'_>) {
     to.warm_target(row.warm_target, row.pool);
 }
 
-/// Hashes the endpoint, if set. The marker byte 2 distinguishes it from the preceding optional
-/// field, `joined`, which writes a 1 in that position.
+/// Hashes the endpoint, if set. It starts with the marker byte 2, so that it cannot be confused
+/// with the optional field `joined`, which writes a 1 at the same position.
 fn hash_endpoint(row: &Node, to: &mut Writer<'_>) {
     if let Some(endpoint) = &row.endpoint {
         to.no_text(2);

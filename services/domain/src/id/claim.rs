@@ -22,18 +22,19 @@ pub struct ClaimName {
 }
 
 /// The last part of a claim's name. It determines which pods of the namespace may use the claim's
-/// addresses, one pod at a time.
+/// addresses. Except for an egress claim, only one pod uses them at a time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ClaimIdentity {
-    /// The claim belongs to the pod with this name, each time that the pod is re-created. It is
-    /// written as "db-0".
+    /// The claim belongs to the pod with this name, and stays with that name when the pod is
+    /// re-created. It is written as "db-0".
     Pod(PodName),
-    /// The claim belongs to a secondary interface of a pod, and is written as "db-0@net1". This
-    /// rare variant is boxed to keep the type small, because the ledger's error type contains a
-    /// claim name.
+    /// The claim belongs to a secondary interface of a pod, and is written as "db-0@net1".
+    ///
+    /// This rare variant is boxed to keep the enum small. The size matters because the ledger's
+    /// error type contains a claim name.
     Interface(Box<PodInterface>),
-    /// The claim is a numbered slot of a claim template, and any pod of the template's workload may
-    /// use it. It is written as "web#2".
+    /// The claim is one of the numbered claims (slots) that a claim template creates for a
+    /// workload. Any pod of that workload may use it. It is written as "web#2".
     Slot {
         template: TemplateName,
         /// The slot's number, starting at 0.
@@ -44,15 +45,17 @@ pub enum ClaimIdentity {
     /// The claim belongs to an interface of a virtual machine, regardless of the names of the VM's
     /// pods. It is written as "vm=db" or "vm=db@net1".
     Vm(Box<VmInterface>),
-    /// Any authorized pod that references this IPAMClaim object may use the claim. It is written as
-    /// "ipamclaim=db.blue". The name is a `PodName` because object names have the same format.
+    /// The claim belongs to a Kubernetes IPAMClaim object, and any authorized pod that references
+    /// the object may use it. It is written as "ipamclaim=db.blue". The object's name is stored as
+    /// a `PodName`, because both have the same format.
     IpamClaim(PodName),
     /// An egress claim, written as "egress=partner". No single pod gets its addresses. Instead, the
     /// selected pods share them as the source addresses of outgoing connections.
     Egress(PodName),
 }
 
-/// One interface of a virtual machine's pods.
+/// Identifies a network interface of a virtual machine, regardless of which pod currently runs the
+/// VM.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VmInterface {
     /// The virtual machine's name.
@@ -93,9 +96,10 @@ const ADDRESS: &str = "address-";
 const VM: &str = "vm=";
 const IPAM_CLAIM: &str = "ipamclaim=";
 const EGRESS: &str = "egress=";
-/// The number of low bits in a claim ID that hold the revision that created the claim. Revisions
-/// stay far below this limit, because a recovery raises them only to about the number of
-/// microseconds since 1970.
+/// The number of low bits of a claim ID that store the revision at which the claim was created.
+///
+/// Revisions always fit. The largest ones occur after a recovery, which raises the revision to
+/// about the number of microseconds since 1970.
 const REVISION_BITS: u32 = 56;
 
 // === impl ClaimName ===
@@ -152,12 +156,15 @@ impl ClaimName {
         )
     }
 
-    /// Returns true if the claim's name allows this pod interface to use the claim. Slots and keys
-    /// have further conditions, which only Kubernetes state can confirm.
+    /// Returns true if the claim's name allows this pod interface to use the claim. Claims of a
+    /// template or with a key have further conditions, which the caller must check against
+    /// Kubernetes.
     ///
-    /// A pod's own claim is valid for any of its interfaces, because another plugin may provide the
-    /// primary network. From cluster version 7 on, the claim of a secondary interface is valid for
-    /// any secondary interface of the pod, so that it can follow its network.
+    /// A claim that is named after just a pod is valid for any interface of that pod, because
+    /// another plugin may provide `eth0`.
+    ///
+    /// From cluster version 7 on, a claim like "db-0@net1" is valid for any secondary interface of
+    /// the pod. So the claim still applies if its network gets a different interface name.
     pub fn admits(&self, key: &AttachmentKey, pod: &PodIdentity, version: ClusterVersion) -> bool {
         let may_follow = version >= AUDIT && !key.is_of_cluster_network();
         if matches!(&self.identity, ClaimIdentity::Interface(of) if of.interface != key.interface && !may_follow)
@@ -173,8 +180,8 @@ impl ClaimName {
             && self.pod().is_none_or(|name| *name == pod.name)
     }
 
-    /// Returns the name of the claim template that this claim is a slot of, or `None` if it is not
-    /// a slot.
+    /// Returns the name of the claim template that created this claim, or `None` if the claim does
+    /// not come from a template.
     pub fn template(&self) -> Option<ClaimTemplateName> {
         match &self.identity {
             ClaimIdentity::Slot { template, .. } => Some(ClaimTemplateName {
@@ -348,8 +355,8 @@ impl ClaimIdentity {
         Ok(Self::Slot { template, number })
     }
 
-    /// Parses the two parts of "pod@interface". Rejects `eth0`, because that interface uses the
-    /// pod's own claim. A claim named "db-0@eth0" would keep an address that no ADD ever looks up.
+    /// Parses the two parts of "pod@interface". Rejects "db-0@eth0", because an ADD for `eth0`
+    /// looks up the claim "db-0" instead. The address of such a claim would never be used.
     fn interface(pod: &str, interface: &str) -> Result<Self, Error> {
         let interface = InterfaceName::new(interface)?;
         let reason = match (pod, interface.as_str()) {
@@ -396,8 +403,8 @@ impl fmt::Display for ClaimIdentity {
 }
 
 impl ClaimKey {
-    /// Returns the key of the claim that keeps `address`, for a pod that requests this specific
-    /// address in an annotation.
+    /// Returns the claim key for a pod that requests a specific address in an annotation. For
+    /// example, 10.0.0.5 gives "address-10.0.0.5".
     pub fn of_address(address: IpAddr) -> Result<Self, Error> {
         Self::new(&format!("{ADDRESS}{address}").replace(':', "-"))
     }

@@ -1,5 +1,6 @@
-//! Recognizes the names that are reserved for `berth-loadtest`. The ledger mostly treats them like
-//! other names. The leader keeps them apart from real nodes and pods.
+//! Recognizes the names of zones, nodes and clusters that are reserved for `berth-loadtest`. The
+//! leader uses them to keep simulated nodes and pods apart from real ones. The ledger mostly treats
+//! them like any other name.
 
 use super::{ClusterName, NodeName, Zone};
 

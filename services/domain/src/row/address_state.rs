@@ -9,8 +9,8 @@ use std::sync::Arc;
 /// transitions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum AddressState {
-    /// The address was used before, and has been free since this revision. The addresses that have
-    /// been free the longest are reused first.
+    /// The address is free, and has been since the revision `since`. It was in use before that. The
+    /// addresses that have been free the longest are reused first.
     Free { since: Revision },
     /// A cloud job is adding the address to an ENI of this node. No pod may use it until the cloud
     /// has confirmed that.
@@ -61,8 +61,8 @@ pub enum AddressState {
         /// case on a routed network.
         on: Option<OnEni>,
     },
-    /// The address belongs to a claim, but after a restore a node has reported a pod that may still
-    /// use it.
+    /// The address belongs to a claim, but is withheld. After a restore from a backup, a node
+    /// reported a pod that may still be using it.
     Disputed {
         /// The claim that owns the address.
         claim: ClaimId,
@@ -71,9 +71,9 @@ pub enum AddressState {
     Quarantined { since: Revision },
     /// Something outside Berth uses the address.
     Foreign,
-    /// An unknown host on a node's link answered a probe for the address. The address is withheld
-    /// for a fixed time and then probed again, because a link, unlike a cloud, never reports that
-    /// an address is free again.
+    /// A node probed its link for the address, and an unknown host answered. Nothing tells us when
+    /// that host stops using the address. So the address is withheld for a fixed time, and then
+    /// probed again.
     Answered {
         /// The MAC address of the host that answered.
         by: EthernetAddress,
@@ -82,16 +82,18 @@ pub enum AddressState {
     },
     /// The address is in an excluded or reserved range, and is never assigned.
     Excluded,
-    /// The address is pre-allocated and lent to the node's agent, which may give it to a pod while
-    /// no leader is reachable. The ledger does not reassign it, take it back or delete its ENI
-    /// until the agent returns it or the node is confirmed dead.
+    /// The address is pre-allocated and lent to the node's agent. The agent may give it to a pod
+    /// while no leader is reachable.
+    ///
+    /// The loan ends when the agent returns the address, or when the node is confirmed dead. Until
+    /// then, the ledger does not reassign the address, take it back or delete its ENI.
     Lent {
         /// The node whose agent has borrowed the address.
         node: NodeId,
         /// The ENI that carries the address, or `None` on a routed network.
         eni: Option<EniId>,
-        /// The revision at which the address was lent. A return that refers to an earlier revision
-        /// belongs to an earlier loan, and is ignored.
+        /// The revision at which the address was lent. If the agent returns the address with an
+        /// earlier revision, the message is about an earlier loan, and is ignored.
         since: Revision,
     },
 }
@@ -108,8 +110,10 @@ stored! {
 }
 
 impl AddressState {
-    /// Returns the node and ENI that carry the address. Returns `None` if it is on no ENI, and also
-    /// if a pod or a cloud job has it, because then their rows name the ENI.
+    /// Returns the node and ENI that carry the address, or `None` if it is on no ENI.
+    ///
+    /// Also returns `None` while a pod or a cloud job has the address. In that case, the ENI is
+    /// recorded in the allocation or the job instead.
     pub fn on_eni(&self) -> Option<(NodeId, &EniId)> {
         match self {
             Self::Idle { node, eni } | Self::Lent { node, eni, .. } => Some((*node, eni.as_ref()?)),

@@ -41,8 +41,8 @@ stored! {
         /// The interval between keepalive messages. If it is 0, a third of the hold time is used.
         pub keepalive_time_s: u16 = 8,
         /// The TCP MD5 password. Rows in the history omit it, so use [`Self::has_password`] to
-        /// check whether one is set. It is not hashed either, because readers of the history could
-        /// test guesses against the hash.
+        /// check whether one is set. The password is also left out of the row's hash. Otherwise,
+        /// anyone who can read the history could test guesses against that hash.
         pub password: Option<Password> = 9 => unhashed,
         /// The revision that set the password, or 0 if there is no password. The ledger fills this
         /// in.

@@ -12,9 +12,12 @@ use crate::stored::stored;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Generates the `Change` and `Record` enums from a table. Each entry lists the variant and its row
-/// type, the key fields, and the field numbers of `before` and `after`. It ends with the variant's
-/// stored number and hashed number, first for `Change` and then for `Record`.
+/// Generates the `Change` and `Record` enums from a table. Each entry of the table has these parts:
+/// - the variant's name and its row type,
+/// - the key fields, after `by`,
+/// - the field numbers of `before` and `after`,
+/// - the numbers that identify the `Change` variant in storage and in the hash, after `changed`,
+/// - the same two numbers for the `Record` variant, after `recorded`.
 macro_rules! kinds {
     ($(
         $(#[$doc:meta])*
@@ -42,8 +45,8 @@ macro_rules! kinds {
                     before: Cluster = 1,
                     after: Cluster = 2,
                 } = 9 hashed 8,
-                /// Adds a node to, or removes it from, the nodes that must still report their
-                /// running pods after a recovery.
+                /// A change to the set of nodes that must still report their running pods after a
+                /// recovery. One node is added to the set or removed from it.
                 OwedReport {
                     /// The node that is added or removed.
                     node: NodeId = 1,
@@ -81,8 +84,8 @@ macro_rules! kinds {
                 /// The row with the cluster-wide state. It appears once, in snapshots of state
                 /// version 2 or later.
                 Cluster(row: Cluster) = 10 hashed 9,
-                /// An allocation whose addresses have no records of their own, because they are
-                /// implicitly bound to it. Used from state version 5 on.
+                /// An allocation that also implies the state of its addresses: they are bound to
+                /// it. These addresses need no `Address` records. Used from state version 5 on.
                 Bound(row: Arc<Allocation>) = 31 hashed 31,
                 $($(#[$doc])* $kind(row: $row) = $record hashed $recorded,)*
             }
@@ -124,8 +127,8 @@ macro_rules! kinds {
                 key
             }
 
-            /// Returns this change with its `before` value set to the result of `earlier`, which is
-            /// a previous change of the same row.
+            /// Chains two changes of the same row. Returns this change, with `before` set to the
+            /// `after` value of `earlier`.
             pub(crate) fn following(mut self, earlier: Self) -> Self {
                 match (&mut self, earlier) {
                     (Self::Address { before, .. }, Self::Address { after, .. }) => *before = after,
@@ -155,12 +158,12 @@ kinds! {
     /// A server (Raft member) of the cluster.
     Member(Arc<Member>) by { id: MemberId = 1 } 2 3,
         changed 8 hashed 7, recorded 9 hashed 3;
-    /// The most recent recovery, which changes when it begins or closes. If it waits for many
-    /// nodes, a snapshot splits it into several records that each list some of those nodes.
+    /// The most recent recovery from a backup. The row changes when a recovery begins or ends. If
+    /// the recovery waits for many nodes, a snapshot splits the list of nodes over several records.
     Recovery(Arc<Recovery>) by {} 1 2,
         changed 10 hashed 9, recorded 11 hashed 10;
-    /// A stray: a running sandbox that a node reported after a recovery, and that the ledger could
-    /// not adopt.
+    /// A running sandbox that a node reported after a recovery, but that the ledger could not
+    /// record as an allocation. Such a sandbox is called a stray.
     Stray(Arc<Stray>) by { node: NodeId = 1, key: Arc<AttachmentKey> = 2 } 3 4,
         changed 12 hashed 11, recorded 12 hashed 11;
     /// An ENI that Berth manages.
@@ -180,7 +183,7 @@ kinds! {
         changed 230 hashed 230, recorded 230 hashed 230;
     ClaimTemplate(Arc<ClaimTemplate>) by { name: ClaimTemplateName = 1 } 2 3,
         changed 30 hashed 30, recorded 30 hashed 30;
-    /// The certificate and the revocations of one caller identity.
+    /// A caller's identity, with its current certificate and the certificates that were revoked.
     Identity(Arc<Identity>) by { name: Principal = 1 } 2 3,
         changed 40 hashed 40, recorded 40 hashed 40;
     /// An administrator's acknowledgement of a problem that `berthctl check` reports.
