@@ -13,8 +13,8 @@ pub struct Candidate {
     /// A description of the candidate for messages, such as "the backup NAME".
     pub label: String,
     pub summary: Summary,
-    /// The raft term of the log's last entry, if the summary's revision includes entries that may
-    /// not be committed. Otherwise 0.
+    /// The raft term of the log's last entry. It is set only if `summary.revision` counts log
+    /// entries that may not be committed yet, and is 0 otherwise.
     pub last_term: u64,
     pub is_backup: bool,
     /// The reason why the caller cannot use this candidate, or `None` if it is usable.
@@ -47,13 +47,13 @@ impl Candidate {
     }
 }
 
-/// Identifies the Berth installation to restore. The values come from the copy of the ledger's
-/// claims that the operator keeps in Kubernetes.
+/// Identifies the Berth installation to restore. The operator keeps a copy of Berth's address
+/// claims in Kubernetes, and these values come from that copy.
 #[derive(Clone, Debug, Default)]
 pub struct Lineage {
     pub summary: Summary,
-    /// The known cluster ids between the installation's first id and its current one. Each recovery
-    /// gives the cluster a new id.
+    /// The cluster ids that the installation is known to have had after its first id and before its
+    /// current one. Each disaster recovery gives the cluster a new id.
     pub former_ids: Vec<String>,
 }
 
@@ -76,11 +76,13 @@ impl From<LedgerPosition> for Lineage {
 /// The result of [`choose`]. Candidates are identified by their index in the input slice.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The usable voters of the newest raft membership, if they are enough to elect a leader.
-    /// Otherwise empty. With such a majority, the cluster needs no rebuild and loses no data.
+    /// The usable data directories of the voters in the newest raft membership. The list is empty
+    /// if there are too few of them to elect a leader. If it is not empty, the cluster can restart
+    /// from these directories without losing data.
     pub majority: Vec<usize>,
-    /// The candidate from which a rebuild loses the least data. `None` means that only the
-    /// operator's copy of the claims in Kubernetes is left.
+    /// The candidate from which a rebuild of the cluster loses the least data. It is `None` if no
+    /// candidate is usable. The only data left is then the copy of the address claims that the
+    /// operator keeps in Kubernetes.
     pub source: Option<usize>,
     /// One message for each candidate that is newer than `source`, explaining why it is not used.
     pub unused: Vec<String>,
@@ -145,9 +147,10 @@ pub fn choose(candidates: &[Candidate], lineage: Option<&Lineage>) -> Plan {
     }
 }
 
-/// Returns the indexes of the candidates that belong to the installation being restored. A backup's
-/// name contains only a cluster id, which could come from a recovery drill. So a backup counts only
-/// if its id is known to belong to this installation.
+/// Returns the indexes of the candidates that belong to the installation being restored.
+///
+/// A backup's file name contains only a cluster id, and that id could belong to a test cluster from
+/// a recovery drill. So a backup counts only if this installation is known to have used its id.
 fn related(candidates: &[Candidate], lineage: Option<&Lineage>) -> Vec<usize> {
     let summaries = || candidates.iter().map(|candidate| &candidate.summary);
     let last_changed = summaries().max_by_key(|summary| summary.changed_wall_ms);

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::Summary;
 
 const SUMMARY: &str = "summary.json";
-/// The files that are present in every data directory on which a raft replica has run.
+/// The names of files that mark a folder as a server's data directory. Both exist once a raft
+/// replica has run on the folder.
 const MARKS: [&str; 2] = ["identity", "note"];
 
 /// A folder that contains a server's data.

@@ -11,11 +11,12 @@ pub const CONFIG_MAP: &str = "berth-disks";
 pub const FOLDERS: &str = "folders";
 /// The ConfigMap key whose text explains why the cluster has no leader, and what to do about it.
 pub const WAITING: &str = "waiting";
-/// The ConfigMap key that lists the other ledgers found on disk that an administrator must decide
-/// about. Each ledger is identified by one word.
+/// The ConfigMap key that lists the data found on disk which belongs to other Berth clusters. An
+/// administrator must decide what happens to that data. Each cluster is listed as a one-word
+/// identifier.
 pub const UNDECIDED: &str = "undecided";
-/// The ConfigMap key to which berthctl adds a ledger's identifier once an administrator has decided
-/// about that ledger.
+/// The ConfigMap key that lists the entries of [`UNDECIDED`] which an administrator has dealt with.
+/// berthctl adds them.
 pub const DECIDED: &str = "decided";
 
 /// The node and path of a folder that contains server data.

@@ -5,8 +5,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Identifies a ledger, how far it has advanced, and its raft members at that point. The member
-/// fields are empty for a backup and for the operator's copy in Kubernetes.
+/// Describes a copy of the ledger, which is Berth's replicated database: its cluster, its revision,
+/// and the raft members at that revision. The member fields are empty for a backup and for the
+/// operator's copy in Kubernetes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Summary {
@@ -18,8 +19,9 @@ pub struct Summary {
     pub founded_wall_ms: u64,
     /// The ledger revision of the last recovery, or 0 if there has been none.
     pub recovered_revision: u64,
-    /// The ledger's revision. A recovery makes the revision jump ahead, so it also orders the
-    /// successive clusters of one installation.
+    /// The ledger's revision, which grows with each change. A disaster recovery creates a new
+    /// cluster and makes the revision jump ahead. So, of two clusters of one installation, the
+    /// later one has the higher revision.
     pub revision: u64,
     /// The index of the last applied raft log entry. A membership change increases the index but
     /// not the revision.
@@ -30,8 +32,8 @@ pub struct Summary {
     /// The name of the server that last ran on this data.
     pub server: String,
     pub voters: Vec<u64>,
-    /// The previous set of voters during a joint-consensus membership change, which needs a
-    /// majority of both sets.
+    /// The previous set of voters while a membership change is in progress (raft's joint
+    /// consensus). During such a change, an election needs a majority of both sets.
     pub voters_outgoing: Vec<u64>,
     pub learners: Vec<u64>,
 }

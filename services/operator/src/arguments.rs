@@ -126,8 +126,8 @@ pub enum Command {
     /// and the CNI configuration
     ///
     /// The certificate is written to --tls-cert and --tls-key, which the agent reads. It is
-    /// requested through Kubernetes and signed by an operator that runs with --authority-for.
-    /// Neither has to be up while the existing certificate is valid.
+    /// requested through Kubernetes and signed by an operator that runs with --authority-for. While
+    /// the existing certificate is valid, neither Kubernetes nor the operator has to be up.
     Node {
         #[command(flatten)]
         node: Node,
@@ -137,13 +137,15 @@ pub enum Command {
         certificate_only: bool,
     },
     /// Install berth-cni and the CNI configuration in the folders that the node's container runtime
-    /// names, and keep them there. For a privileged container that sees the node's processes
+    /// uses, and restore them if they are removed. Run this in a privileged container that can see
+    /// the node's processes
     Install(Node),
-    /// Write the node's other pod network, routes and tunnel ports to the container's termination
-    /// log, for an install without subnets. For a privileged init container that sees the node's
-    /// processes
+    /// Inspect the node's routes, its tunnel ports and any other pod network, and write the result
+    /// to the container's termination log. Used when Berth is installed without subnets. Run this
+    /// in a privileged init container that can see the node's processes
     Survey(Node),
-    /// Run in the pod of a shim or a read-only client: request and renew its certificate
+    /// Request and renew the certificate for a pod that calls Berth, either as a shim for another
+    /// CNI plugin or as a read-only client. Run this in that pod
     ///
     /// Writes tls.crt, tls.key, ca.crt, the servers' URLs (endpoints) and their nodes' addresses
     /// (hosts), and keeps them up to date.
@@ -157,14 +159,15 @@ pub enum Command {
         /// The namespace in which Berth was installed
         namespace: String,
     },
-    /// Make the node's /run a shared mount, and mount a bpffs for DataPath V2 if it has none. For a
-    /// privileged init container that sees the node's processes
+    /// Make the node's /run a shared mount. For DataPath V2, also mount a BPF file system if the
+    /// node has none. Run this in a privileged init container that can see the node's processes
     PrepareNode(DataPath),
-    /// Give the container the node's machine ID and cgroups, then run berth-agent. Needs the node's
-    /// /etc and /sys/fs below /host
+    /// Make the node's machine ID and cgroups available in the container, then run berth-agent. The
+    /// node's /etc and /sys/fs must be mounted below /host
     RunAgent(DataPath),
-    /// Mount a bpffs on the host if it has none, mount cgroup v2 at /host/cgroup, then run a
-    /// program. For the chart of 0.4.0, with the host's /sys/fs mounted at /host/sys/fs
+    /// Mount a BPF file system on the host if it has none, mount cgroup v2 at /host/cgroup, then
+    /// run a program. Used by version 0.4.0 of the Helm chart. The host's /sys/fs must be mounted
+    /// at /host/sys/fs
     MountBpf {
         /// The program to run, such as berth-agent
         program: OsString,
@@ -189,8 +192,8 @@ pub struct Objects {
     /// immediately
     #[arg(long, env = "BERTH_RESYNC_SECONDS", value_name = "SECONDS", default_value_t = 10, value_parser = value_parser!(u16).range(1..))]
     pub resync_seconds: u16,
-    /// How long the finalizer holds a deleted object while its subnet, claim or other setting
-    /// cannot be deleted from Berth
+    /// How long to keep trying to remove a deleted object's subnet, claim or other setting from
+    /// Berth. The finalizer keeps the object in Kubernetes during this time
     #[arg(
         long,
         env = "BERTH_FINALIZER_SECONDS",
@@ -209,25 +212,27 @@ pub struct Chart {
     /// JSON list of VSwitch specs, each with a "name"
     #[arg(long, env = "BERTH_SUBNETS", value_name = "FILE")]
     pub subnets: Option<PathBuf>,
-    /// Maintain a NodePool object for each pool in this file, and note for warn-of-enis whether
-    /// Berth has ENIs. The file is a JSON list of NodePool specs, each with a "name"
+    /// Maintain a NodePool object for each pool in this file. Also record whether Berth has ENIs,
+    /// which the warn-of-enis command reads. The file is a JSON list of NodePool specs, each with a
+    /// "name"
     #[arg(long, env = "BERTH_POOLS", value_name = "FILE", requires = "subnets")]
     pub pools: Option<PathBuf>,
     /// Generate the nodes' network configuration (the ConfigMap berth-node) from network.json and
     /// subnets.json in this ConfigMap
     #[arg(long, env = "BERTH_NETWORK", value_name = "CONFIGMAP")]
     pub network: Option<String>,
-    /// Serve the admission webhook on this address, and keep the nodes' extended resources, if the
-    /// --network ConfigMap turns scheduling on
+    /// Serve the admission webhook on this address, and keep the nodes' extended resources up to
+    /// date. Takes effect only if scheduling is turned on in the --network ConfigMap
     #[arg(long, env = "BERTH_ADMISSION_LISTEN", value_name = "ADDRESS", requires_all = ["network", "authority_for"])]
     pub admission_listen: Option<SocketAddr>,
     /// Provision volumes for StorageClasses with the provisioner berth.io/host-path, in this
     /// directory on the nodes
     #[arg(long, env = "BERTH_VOLUMES", value_name = "FOLDER")]
     pub volumes: Option<PathBuf>,
-    /// Manage the server pods that match this label selector: publish their addresses in the
-    /// ConfigMap berth-hosts and in --hosts-file, choose the first one, move their votes as nodes
-    /// come and go, and keep a copy of their claims and settings
+    /// Manage the server pods that match this label selector. The operator publishes their
+    /// addresses in the ConfigMap berth-hosts and in --hosts-file, and chooses the server that
+    /// starts a new cluster. It also changes which servers vote as nodes come and go, and keeps a
+    /// copy of Berth's claims and settings in Kubernetes
     #[arg(
         long,
         env = "BERTH_SERVERS",
@@ -235,12 +240,12 @@ pub struct Chart {
         requires = "subnets"
     )]
     pub servers: Option<String>,
-    /// Rebuild the cluster without a person, once the Nodes of a majority of those servers have
-    /// been deleted
+    /// Rebuild Berth's cluster automatically if the Nodes of a majority of the servers have been
+    /// deleted
     #[arg(long, env = "BERTH_AUTO_REBUILD", requires = "servers")]
     pub auto_rebuild: bool,
-    /// Also publish the cluster IP of this Service there, so that traces reach their collector
-    /// without the cluster's DNS
+    /// Publish the cluster IP of this Service together with the servers' addresses, so that traces
+    /// reach their collector without the cluster's DNS
     #[arg(
         long,
         env = "BERTH_COLLECTOR_SERVICE",
@@ -265,8 +270,8 @@ pub struct Berth {
         default_value = "http://127.0.0.1:7400"
     )]
     pub endpoints: Vec<String>,
-    /// File in /etc/hosts format with the servers' current addresses. `node` and --servers write it
-    /// from the ConfigMap berth-hosts
+    /// File in /etc/hosts format with the servers' current addresses. The `node` command and an
+    /// operator that runs with --servers write this file from the ConfigMap berth-hosts
     #[arg(long, global = true, env = "BERTH_HOSTS_FILE", value_name = "FILE")]
     pub hosts_file: Option<PathBuf>,
     /// PEM file of the CA that signed the servers' certificates; required for https
@@ -404,9 +409,10 @@ impl Berth {
 // === impl Lease ===
 
 impl Lease {
-    /// Returns the leader election options, with an identity that is unique to this process. A
-    /// restarted container must not treat its predecessor's Lease as its own, because the
-    /// predecessor's reports may still be in flight to the servers.
+    /// Returns the leader election options, with an identity that is unique to this process.
+    ///
+    /// After a container restart, reports from the previous process may still be on their way to
+    /// the servers. So the new process must not treat the previous one's Lease as its own.
     pub fn options(&self) -> lease::Options {
         lease::Options {
             namespace: self.lease_namespace.clone(),

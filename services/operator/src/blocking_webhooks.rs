@@ -32,7 +32,8 @@ use writes::{Installation, Labels};
 /// How often the cluster's admission webhooks are checked.
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 
-/// The problems found with webhooks. It maps each problem's reason and webhook to its message.
+/// The problems found with webhooks. The key is the kind of problem and the webhook's name, and the
+/// value is the message for the user.
 type Findings = BTreeMap<(Reason, String), String>;
 
 #[derive(Deserialize)]
@@ -42,8 +43,8 @@ struct List<T> {
     items: Option<Vec<T>>,
 }
 
-/// A mutating or validating webhook configuration. Both can be parsed as validating, because a
-/// mutating webhook has all the fields of a validating one.
+/// A mutating or validating webhook configuration. Both kinds are parsed with `ValidatingWebhook`,
+/// because a mutating webhook has all the fields of a validating one.
 #[derive(Deserialize)]
 struct Configuration {
     metadata: ObjectMeta,
@@ -73,8 +74,8 @@ async fn look(kubernetes: &kube::Client, namespace: &str) -> Result<Findings, Fa
     let mut found = Findings::new();
     let maps = Api::<ConfigMap>::namespaced(kubernetes.clone(), namespace);
     let record = within(maps.get_opt(RECORD)).await?;
-    // Without a CNI configuration, Berth is not the main network of any pod, so no webhook depends
-    // on it.
+    // If there is no CNI configuration, no pod uses Berth as its main network. So no webhook
+    // depends on Berth.
     let Some(conflist) = record.and_then(|record| record.data?.remove("conflist")) else {
         return Ok(found);
     };
@@ -101,9 +102,11 @@ async fn look(kubernetes: &kube::Client, namespace: &str) -> Result<Findings, Fa
     Ok(found)
 }
 
-/// Reads the labels of Berth's namespace and pods, which webhook selectors are matched against. Pod
-/// labels come from the templates, because the Helm values can add labels and a rejected pod never
-/// exists.
+/// Reads the labels of Berth's namespace and pods, so that webhook selectors can be matched against
+/// them.
+///
+/// The Helm values can add pod labels, so the labels must be read from the cluster. They are read
+/// from the pod templates, because a pod that a webhook rejects is never created.
 async fn read_installation(
     kubernetes: &kube::Client,
     namespace: &str,
@@ -131,8 +134,8 @@ async fn read_installation(
     Ok(installation)
 }
 
-/// Returns true if the webhook's Service would be unreachable while Berth's network is down, or if
-/// it does not exist.
+/// Returns true if the webhook's Service would be unreachable while Berth's network is down. Also
+/// returns true if the Service does not exist.
 async fn is_down_with_berth(
     kubernetes: &kube::Client,
     service: &ServiceReference,

@@ -83,7 +83,7 @@ pub struct Reflector<K: Cached> {
 
 impl<K: Cached<DynamicType = ()>> Cache<K> {
     /// Starts caching the objects that match the selectors in `config`. `trim` removes the fields
-    /// that the caller does not need, so that changes to them do not trigger its task.
+    /// that the caller does not need, so that changes to those fields do not wake the caller.
     pub fn start(runner: &Runner, api: Api<K>, config: Config, trim: fn(&mut K)) -> Self {
         Reflector::new((), trim, None).start(runner, api, config)
     }
@@ -140,8 +140,9 @@ impl<K: Cached> Reflector<K> {
         }
     }
 
-    /// Lists and watches the objects forever, and lists again after any error. So the cache also
-    /// works if RBAC allows only `list`, although changes then arrive a few seconds late.
+    /// Lists and watches the objects forever, and lists them again after any error. Because of this
+    /// retry, the cache also works if RBAC allows `list` but not `watch`. Changes then arrive a few
+    /// seconds late.
     async fn run(mut self, api: Api<K>, config: Config, mut relists: watch::Receiver<()>) {
         let mut pauses = Pauses::new();
         loop {

@@ -17,13 +17,14 @@ use super::writes::{Installation, Labels, NAMESPACE_LABEL, Write};
 /// The Kubernetes resources that Berth cannot write while a webhook is down.
 pub struct Blocked {
     resources: BTreeSet<&'static str>,
-    /// True if at least one write is definitely blocked. False if a `matchCondition` that cannot be
-    /// evaluated might exempt all of them.
+    /// True if at least one write is definitely blocked. False if each of the writes might be
+    /// exempted by a `matchCondition` that this code cannot evaluate.
     is_certain: bool,
 }
 
-/// Returns the writes that the webhook would block while it is down. Returns `None` if it fails
-/// open, as Berth's own does, or matches none of Berth's writes.
+/// Returns which of Berth's API writes the webhook would block while the webhook is down. Returns
+/// `None` if the webhook matches none of these writes, or if its failure policy is `Ignore`, like
+/// that of Berth's own webhook.
 pub fn blocked(webhook: &ValidatingWebhook, installation: &Installation) -> Option<Blocked> {
     if webhook.failure_policy.as_deref() == Some("Ignore") {
         return None;
@@ -60,8 +61,8 @@ pub fn blocked(webhook: &ValidatingWebhook, installation: &Installation) -> Opti
     (!blocked.resources.is_empty()).then_some(blocked)
 }
 
-/// Returns true if all of a webhook's pods depend on Berth's network. If it has no pods, the result
-/// is that for an ordinary pod in its namespace.
+/// Returns true if all of a webhook's pods depend on Berth's network. If the webhook has no pods,
+/// returns whether an ordinary pod in `namespace` would depend on it.
 pub fn need_berth(pods: &[Value], namespace: &str, beside: Option<&Beside>) -> bool {
     let needs_berth = |pod: &Value| {
         let annotations =
@@ -135,9 +136,10 @@ impl Blocked {
     }
 }
 
-/// Builds a strategic merge patch that exempts Berth from the webhook. It exempts Berth's
-/// namespace, because Kubernetes' controllers create Berth's pods. It also exempts Berth's
-/// ServiceAccounts, because certificate requests and volumes have no namespace.
+/// Builds a strategic merge patch that exempts Berth from the webhook in two ways:
+/// - By namespace. This covers Berth's pods, which are created by Kubernetes' controllers.
+/// - By ServiceAccount. This covers Berth's certificate requests and volumes, which have no
+///   namespace.
 fn exemption(webhook: &ValidatingWebhook, namespace: &str) -> Value {
     // Keep the selector's existing expressions in the patch. A patch merges `matchConditions` by
     // name, but replaces the list of expressions.

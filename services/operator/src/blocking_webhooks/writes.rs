@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 pub type Labels = BTreeMap<String, String>;
 
 pub const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
-/// The API writes needed to start Berth on new nodes and rebuild its cluster. Each entry has the
-/// author, the operations and the resources.
+/// The API writes needed to start Berth on new nodes and rebuild its cluster. Each entry names the
+/// component that writes, the operations and the resources.
 const WRITES: [[&str; 3]; 11] = [
     ["controller", "CREATE", "pods persistentvolumeclaims"],
     ["scheduler", "CREATE", "pods/binding"],

@@ -71,8 +71,10 @@ impl Authority {
     }
 
     /// Reissues a CA certificate with new validity dates. Returns `None` unless [`Authority::make`]
-    /// created `old` with this name. The key and name stay the same, so everything that the CA has
-    /// signed stays valid, and the new certificate need not be distributed first.
+    /// created `old` with this name.
+    ///
+    /// The key and name stay the same, so everything that the CA has signed stays valid. The new
+    /// certificate can therefore be used before it has been distributed.
     pub fn renew(name: &str, old: &Identity) -> Result<Option<Identity>, rcgen::Error> {
         let is_ours = |certificate: X509Certificate<'_>| {
             certificate.issuer() == certificate.subject()
@@ -219,9 +221,10 @@ impl Identity {
 }
 
 impl Standing {
-    /// Returns true if the certificate should be replaced. A certificate that is not valid yet is
-    /// kept if the local clock is slow, because this machine would replace it with one that has
-    /// wrong dates.
+    /// Returns true if the certificate should be replaced.
+    ///
+    /// If the local clock is slow, a good certificate can appear to be not valid yet. It is kept in
+    /// that case, because a replacement issued on this machine would have wrong dates.
     pub fn needs_renewal(self, is_clock_slow: bool) -> bool {
         match self {
             Self::Good => false,
@@ -268,8 +271,8 @@ fn belongs_to(certificate: &X509Certificate<'_>, key: &KeyPair) -> bool {
     *certificate.public_key().subject_public_key.data == *key.public_key_raw()
 }
 
-/// Returns the position of the CA in the PEM bundle `trusted` that signed the certificate, or
-/// `None` if none of them did.
+/// Finds the CA that signed the certificate, and returns its position in the PEM bundle `trusted`.
+/// Returns `None` if no CA in the bundle signed it.
 fn signer(certificate: &X509Certificate<'_>, trusted: &str) -> Option<usize> {
     let mut authorities = Pem::iter_from_buffer(trusted.as_bytes()).flatten();
     authorities.position(|pem| {

@@ -10,8 +10,8 @@ use clap::Args;
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Kubernetes")]
 pub struct Clients {
-    /// With --authority-for: ServiceAccounts whose pods get the certificate of the node that they
-    /// run on
+    /// With --authority-for: ServiceAccounts whose pods get a certificate with the identity of the
+    /// node that they run on
     #[arg(
         long,
         env = "BERTH_SHIMS",
@@ -44,8 +44,9 @@ impl ServiceAccount {
         user == format!("system:serviceaccount:{}:{}", self.namespace, self.name)
     }
 
-    /// Returns the name that follows `observer/` in this account's certificate. The separator is a
-    /// colon, because with a slash a namespace called `admin` would be read as the admin role.
+    /// Returns `NAMESPACE:NAME`, which follows `observer/` in the name of this account's read-only
+    /// certificate. A slash is not safe as the separator: a namespace called `admin` would then be
+    /// read as the admin role.
     pub fn observer_name(&self) -> String {
         format!("{}:{}", self.namespace, self.name)
     }

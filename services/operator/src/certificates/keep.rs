@@ -19,8 +19,8 @@ use crate::runner::Runner;
 /// The lifetime of the servers' and the operator's certificates. They are renewed after two thirds
 /// of it.
 const LIVES: Duration = Duration::from_secs(90 * 24 * 3_600);
-/// How often the certificates are checked, and reissued if they are old or missing. This is often
-/// enough, because running programs are not affected when a Secret is deleted.
+/// How often the certificates are checked, and reissued if they are old or missing. A deleted
+/// Secret need not be restored sooner, because running programs are not affected by the deletion.
 const RENEW_EVERY: Duration = Duration::from_secs(60);
 /// The loopback names that every server certificate includes, for clients on the same machine.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -38,9 +38,10 @@ pub struct Certificates {
     own: OwnFiles,
 }
 
-/// The CA bundles that this operator has distributed, and when it did so. This is kept only in
-/// memory: a new operator restarts the current step of a CA rotation, so a wrong clock cannot
-/// shorten a step.
+/// The CA bundles that this operator has distributed, and when it did so.
+///
+/// Each step of a CA rotation must last a minimum time. That time is measured only in memory, so a
+/// wrong wall clock cannot shorten it. A new operator starts the current step's wait again.
 struct Published {
     trusted: [String; 2],
     since: Instant,
