@@ -22,8 +22,8 @@ pub fn without(ranges: Vec<AddressRange>, removed: &[AddressRange]) -> Vec<Addre
     let span = |range: &AddressRange| (number(range.first), number(range.last));
     let mut gaps: Vec<(u128, u128)> = removed.iter().map(span).collect();
     gaps.sort_unstable();
-    // Drop any gap that is contained in an earlier gap, because the binary search below needs the
-    // gaps' ends in ascending order.
+    // `gaps` holds the ranges to remove. Drop any of them that lies inside an earlier one, because
+    // the binary search below needs their ends in ascending order.
     gaps.dedup_by(|next, before| next.1 <= before.1);
     let mut left = Vec::with_capacity(ranges.len());
     for range in ranges {

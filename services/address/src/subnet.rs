@@ -33,8 +33,8 @@ impl Subnet {
     /// assigned.
     pub fn size(&self) -> u128 {
         let (first, last) = self.span();
-        // For `::/0` the result saturates and is too small by one. Only a planned subnet can be
-        // that large, never a stored one.
+        // For `::/0`, the size does not fit into a `u128`, so the result is too small by one. Such
+        // a subnet can appear in a user's address plan, but the servers never store one.
         (last - first).saturating_add(1)
     }
 
@@ -91,12 +91,12 @@ impl Subnet {
         }
     }
 
-    /// Returns the six additional addresses that a VPC reserves in an IPv6 subnet, just before the
-    /// last three. Berth has only excluded them since cluster version 5, so a pod may still have
-    /// one.
+    /// A VPC reserves the last nine addresses of an IPv6 subnet. This returns the first six of
+    /// them, because [`Self::excluded_by_rule`] already covers the last three. Berth has only
+    /// excluded these six since cluster version 5, so an older pod may still have one.
     ///
-    /// Returns `None` for other subnets. Also returns `None` if the subnet is so small that no
-    /// address would be left, which does not happen in a real cloud.
+    /// Returns `None` unless this is an IPv6 subnet in a VPC. Also returns `None` if the subnet is
+    /// so small that no address would be left, which does not happen in a real cloud.
     pub fn kept_by_the_cloud(&self, kind: NetworkKind) -> Option<AddressRange> {
         let (_, last) = self.span();
         let is_kept = kind == NetworkKind::Vpc && self.family() == Family::V6;

@@ -118,9 +118,11 @@ fn number(message: &DynamicMessage, name: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// Rejects a request whose time is in the future, or looks like seconds instead of milliseconds.
-/// The gRPC method `WhoHas` cannot reject a future time itself, because it must stay compatible and
-/// return the present state in that case.
+/// Rejects a request that asks about a time in the future, or whose time looks like seconds instead
+/// of milliseconds.
+///
+/// The gRPC method `WhoHas` does not reject a future time. For compatibility, it must keep
+/// returning the present state in that case. So the JSON API makes the check here.
 fn check_moment(message: &DynamicMessage) -> Result<(), Status> {
     if (1_000_000_000..10_000_000_000).contains(&number(message, "at_wall_ms")) {
         return Err(Status::invalid_argument(
@@ -139,9 +141,11 @@ fn check_moment(message: &DynamicMessage) -> Result<(), Status> {
     }
 }
 
-/// Rejects a page token or revision that comes from another cluster, and removes the cluster ID
-/// from a valid page token. Returns this cluster's ID if the method is paged or streaming, and
-/// otherwise an empty string.
+/// Checks that the request's page token or revision comes from this cluster. Page tokens in the
+/// JSON API end with "@" and the cluster's ID. This function removes that suffix before the request
+/// is forwarded.
+///
+/// Returns the cluster's ID if the method is paged or streaming, and otherwise an empty string.
 async fn check_cursor(
     backend: &dyn Backend,
     method: &MethodDescriptor,
@@ -188,8 +192,8 @@ async fn status(backend: &dyn Backend) -> Result<ClusterStatusResponse, Status> 
     Message::decode(only(messages).await?).map_err(|error| Status::from_error(error.into()))
 }
 
-/// Builds the gRPC call for `message`. A request that makes a change gets a request ID if it has
-/// none, so that it can safely be retried with a new leader.
+/// Builds the gRPC call for `message`. If the request changes something and has no request ID, this
+/// function generates one. The ID makes it safe to retry the call after a new leader is elected.
 fn call(method: &MethodDescriptor, mut message: DynamicMessage) -> Result<Call, Status> {
     let change = message
         .get_field_by_name_mut("change")

@@ -54,8 +54,8 @@ fn unreadable(kind: &MessageDescriptor, why: &dyn std::fmt::Display) -> Status {
     ))
 }
 
-/// Converts an encoded protobuf message to one line of JSON. The ID `cluster` is appended to any
-/// page token, so that other clusters reject the token.
+/// Converts an encoded protobuf message to one line of JSON. If the message has a page token, the
+/// cluster's ID (`cluster`) is appended to it, so that other clusters reject the token.
 pub(crate) fn written(
     kind: MessageDescriptor,
     encoded: &[u8],

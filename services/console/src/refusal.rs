@@ -27,8 +27,8 @@ pub(crate) fn of_client(error: &Error) -> Status {
 
 fn refusal(status: &Status) -> Refusal {
     let code = match status.code() {
-        // `ResourceExhausted` without a `Refusal` in its details means that the message was too
-        // large.
+        // If the status details contain no `Refusal`, then `ResourceExhausted` means that the
+        // message was too large. We report that as an invalid request.
         Code::InvalidArgument | Code::OutOfRange | Code::ResourceExhausted => RefusalCode::Invalid,
         Code::NotFound | Code::Unimplemented => RefusalCode::NotFound,
         Code::PermissionDenied | Code::Unauthenticated => RefusalCode::Denied,

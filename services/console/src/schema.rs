@@ -3,8 +3,8 @@
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 use std::sync::LazyLock;
 
-/// The gRPC services that are offered over HTTP. Those for nodes and the operator are left out,
-/// because these programs use gRPC directly.
+/// The gRPC services that are offered over HTTP. The services for the agents and the operator are
+/// left out, because those programs use gRPC directly.
 const SERVICES: [&str; 7] = [
     "Admin",
     "Usage",

@@ -113,8 +113,8 @@ fn vswitch(field: &'static str, said: &v1::PlannedVSwitch) -> Decoded<PlannedVSw
     })
 }
 
-/// Parses a CIDR, or returns `None` if `text` is empty. A wrong address family or set host bits are
-/// accepted here, because the plan's validation reports them as problems.
+/// Parses a CIDR, or returns `None` if `text` is empty. The CIDR may have host bits set or belong
+/// to the wrong address family. The plan's validation reports those mistakes later.
 fn cidr(field: &'static str, text: &str) -> Decoded<Option<IpNet>> {
     match text {
         "" => Ok(None),

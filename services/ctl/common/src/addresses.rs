@@ -40,8 +40,9 @@ pub fn scan(text: &[u8], mut found: impl FnMut(IpAddr)) {
     }
 }
 
-/// Returns the first `limit` distinct host addresses in `text`. Skips unspecified addresses such as
-/// `0.0.0.0`, and version numbers that end in `.0.0.0`, such as `Chrome/131.0.0.0`.
+/// Returns the first `limit` distinct host addresses in `text`. Skips the unspecified addresses
+/// `0.0.0.0` and `::`. Also skips anything that ends in `.0.0.0`, because that is usually a version
+/// number, as in `Chrome/131.0.0.0`.
 pub fn hosts(text: &[u8], limit: usize) -> Vec<IpAddr> {
     let mut hosts = Vec::new();
     scan(text, |address| {

@@ -35,7 +35,8 @@ pub struct Connection {
     /// [`berth_client::Options`].
     #[arg(skip)]
     pub tunnels: BTreeMap<String, String>,
-    /// A file like /etc/hosts that says at which addresses the endpoints' hosts are now
+    /// A file in the format of /etc/hosts that gives the current addresses of the endpoints' host
+    /// names
     #[arg(long, global = true, env = "BERTH_HOSTS_FILE", value_name = "FILE")]
     pub hosts_file: Option<PathBuf>,
     /// Total time to wait for a response, for example 10s
@@ -63,8 +64,8 @@ pub struct Connection {
         requires = "tls_cert"
     )]
     pub tls_key: Option<PathBuf>,
-    /// Read and show times without an offset in this zone: local, UTC, Asia/Shanghai or +08:00
-    /// [default: from the context or TZ, else UTC]
+    /// The time zone in which times are shown, and in which times without an offset are read:
+    /// local, UTC, Asia/Shanghai or +08:00 [default: from the context or TZ, else UTC]
     #[arg(long, global = true, alias = "timezone", value_parser = time::zone::parse, allow_hyphen_values = true, value_name = "ZONE")]
     pub time_zone: Option<String>,
 }

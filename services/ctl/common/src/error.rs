@@ -131,8 +131,8 @@ impl Error {
                 .into_iter()
                 .chain(next(error).map(str::to_owned));
             for addition in reasons {
-                // Avoid repeating text. The last temporary refusal is often also the last failure
-                // of an endpoint, which the message already includes.
+                // Skip text that the message already contains. For example, the server's last
+                // temporary refusal is often already listed as the last failure of an endpoint.
                 if !sentence.contains(&addition) {
                     sentence = format!("{sentence}; {addition}");
                 }
@@ -142,8 +142,9 @@ impl Error {
         sentence.replace('\n', " ")
     }
 
-    /// Returns the suggested next step for errors whose message is followed by their cause. It has
-    /// to be appended after that cause.
+    /// Returns advice on what to do next, or an empty string. Most errors include such advice in
+    /// their message. The errors matched here are printed together with their cause, so their
+    /// advice must be appended after that cause.
     fn after_cause(&self) -> &'static str {
         match self {
             Self::NoKey(_) => "; try again, and report it as a bug if it fails again",
@@ -156,8 +157,9 @@ impl Error {
     }
 }
 
-/// Returns additional reasons from the server's refusal: its nested causes and, if the call gave up
-/// after retries, the last temporary refusal.
+/// Returns further reasons why a call failed, taken from the refusal that the server sent. These
+/// are the refusal's nested causes. If the client gave up after retrying, the message of the last
+/// refusal comes first.
 fn because(error: &CallError) -> Option<String> {
     let refusal = error.refusal()?;
     let mut reasons: Vec<&str> = refusal
@@ -195,7 +197,7 @@ fn next(error: &CallError) -> Option<&'static str> {
     }
 }
 
-/// Returns true if the call failed because the server's release is too old to have it.
+/// Returns true if the call failed because the server is too old to implement that gRPC method.
 pub fn is_unknown_call(error: &Error) -> bool {
     matches!(
         error,

@@ -1,5 +1,5 @@
-//! Access to Kubernetes. Every call runs `kubectl`, which has the user's kubeconfig and login
-//! plugins.
+//! Access to Kubernetes. Every call runs `kubectl`, so that the user's kubeconfig and login plugins
+//! apply.
 
 pub mod json;
 pub mod kubectl;

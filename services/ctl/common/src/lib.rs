@@ -3,7 +3,8 @@
 //!
 //! The crate knows nothing of any single command.
 
-// The standard macros panic when their reader goes away; see berth_conventions::output.
+// `println!` and `eprintln!` panic if the output pipe is closed. Use `berth_conventions::output`
+// instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod addresses;

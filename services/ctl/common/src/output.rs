@@ -82,8 +82,8 @@ pub trait Document: Json {
     fn is_printed(&self) -> bool {
         false
     }
-    /// Returns true if this is one of a series of results that are printed in succession. Its JSON
-    /// is then printed on a single line.
+    /// Returns true if the command prints a series of results, and this is one of them. The JSON
+    /// format then prints each result on a single line.
     fn is_one_of_many(&self) -> bool {
         false
     }

@@ -14,8 +14,8 @@ pub struct Change {
     /// and your user name]
     #[arg(long, value_name = "TEXT", value_parser = reason)]
     pub reason: Option<String>,
-    /// An idempotency key, up to 64 bytes: repeating the command with it within 10 minutes returns
-    /// the first result
+    /// An idempotency key, up to 64 bytes; if you repeat the command with the same key within 10
+    /// minutes, you get the first result again
     #[arg(long, value_name = "ID")]
     pub request_id: Option<String>,
 }

@@ -18,8 +18,10 @@ pub struct Description {
     description: Option<String>,
 }
 
-/// Validates a description and normalizes its whitespace. This is checked locally, because the
-/// server would only reject it in a second call, after the command's main change had been made.
+/// Validates a description and normalizes its whitespace.
+///
+/// A command first makes its main change, and then sets the description in a second call. If we
+/// left the check to the server, the command would fail halfway.
 pub fn text(text: &str) -> Result<String, String> {
     let words: Vec<&str> = text.split_whitespace().collect();
     match words.join(" ") {

@@ -6,7 +6,7 @@ use clap::Args;
 #[derive(Debug, Clone, Copy, Args)]
 pub struct Freshness {
     /// Read from the first server that responds, even if it is not the leader or there is no
-    /// quorum. The result reflects the revision shown, which may be out of date
+    /// quorum. The result may be out of date; it shows the revision at which it was read
     #[arg(long)]
     pub stale: bool,
 }

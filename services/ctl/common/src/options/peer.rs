@@ -1,5 +1,5 @@
-//! Parses the `--peer` option, which gives the destination of a connection that a node has
-//! masqueraded.
+//! Parses the `--peer` option. The option identifies a masqueraded (source-NATed) connection by its
+//! destination address or port.
 
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;

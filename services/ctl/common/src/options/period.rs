@@ -20,8 +20,8 @@ impl Period {
         self.until.map_or(0, |until| until.0)
     }
 
-    /// Returns a message if the period cannot contain any events, because it ends before it starts
-    /// or starts in the future.
+    /// Returns an error message if the period is empty because it ends before it starts, or if it
+    /// starts in the future.
     pub fn mistake(&self) -> Option<String> {
         let future = self.since.filter(|since| *since > Moment::now());
         let future = future.map(|since| {
@@ -33,8 +33,11 @@ impl Period {
         self.reversal().or(future)
     }
 
-    /// Returns a message if the period ends before it starts. This can happen by accident: at noon,
-    /// `--since 9:00 --until 17:00` means from this morning until yesterday afternoon.
+    /// Returns an error message if the period ends before it starts.
+    ///
+    /// This can happen by accident, because a time without a date means its most recent occurrence.
+    /// At noon, `--since 9:00 --until 17:00` therefore means from this morning until yesterday
+    /// afternoon.
     pub fn reversal(&self) -> Option<String> {
         let since = self.since?;
         let until = self.until.filter(|until| *until < since)?;
