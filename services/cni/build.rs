@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
 
-/// Maps each shared library that Rust links to onto the static archives that replace it.
+/// Lists each shared library that Rust links to, with the static archives that replace it.
 const LIBRARIES: [(&str, &str); 7] = [
     ("c", "-l:libc.a -l:libgcc_eh.a -l:libgcc.a"),
     ("dl", "-l:libdl.a"),

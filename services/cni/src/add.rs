@@ -11,9 +11,9 @@ use crate::{host_local, result};
 
 /// Requests the pod's addresses, and returns the CNI result.
 ///
-/// A failed ADD is not rolled back here, even if its outcome is unknown. The runtime follows up
-/// with a DEL, which releases any allocated address. Releasing earlier would be unsafe, because
-/// another ADD for the same interface may already use the address.
+/// A failed ADD is not rolled back here, even if we do not know whether an address was allocated.
+/// The runtime follows up with a DEL, which releases any allocated address. Releasing earlier would
+/// be unsafe, because another ADD for the same interface may already use the address.
 pub async fn run(request: &Request, client: &Client) -> Result<Value, Error> {
     if let Some(error) = request.beyond_limits() {
         return Err(error);
@@ -46,9 +46,9 @@ fn result_of(request: &Request, response: AllocateResponse) -> Result<Value, Err
     )
 }
 
-/// Fails if the pod was assigned a VLAN on a trunk ENI, but the agent did not set up its interface.
-/// Without the VLAN, the pod would start and then either bypass its security groups or have no
-/// connectivity.
+/// Fails if the pod was assigned a VLAN, but the agent did not set up the pod's interface. Such a
+/// pod has its own cloud network interface (ENI), which it reaches through that VLAN. Without the
+/// VLAN, the pod would start and then either bypass its security groups or have no connectivity.
 fn check_vlan(response: &AllocateResponse) -> Result<(), Error> {
     if response.vlan_id == 0 || response.link.is_some() {
         return Ok(());

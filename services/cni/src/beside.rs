@@ -2,9 +2,11 @@
 //! pods that are not selected for Berth, and the sandboxes that were created before Berth was
 //! installed.
 //!
-//! The `beside` setting decides only which network gets an ADD. DEL and CHECK go to the network
-//! recorded for the sandbox, because the setting may have changed since the ADD. This module does
-//! not need the agent, so the other network's pods can start and stop while the agent is down.
+//! The `beside` key in the CNI configuration decides which network gets an ADD. That key may change
+//! later, so DEL and CHECK go to the network that was recorded for the sandbox at the ADD.
+//!
+//! This module does not need Berth's agent, so the other network's pods can start and stop while
+//! the agent is down.
 
 mod cache;
 mod chain;
@@ -26,13 +28,15 @@ use crate::error::{Code, Error};
 use crate::{gc, result};
 use cache::Record;
 
-/// How long a failing DEL is retried before we assume that the other network was uninstalled, and
-/// let the pod terminate. An uninstalled network often leaves its conflist and binary behind, so
-/// only the duration of the failure distinguishes it from a network that is restarting.
+/// How long DELs may keep failing in the other pod network. After this time, we assume that the
+/// network was uninstalled, and let the pod terminate.
+///
+/// An uninstalled network often leaves its conflist and binary behind, so it looks like a network
+/// that is restarting. Only the duration of the failure tells the two apart.
 const DEL_GRACE: Duration = Duration::from_secs(60);
-/// The time limit for the DEL of each plugin of a network that no longer serves new pods. Such a
-/// plugin may wait forever for its daemon, and must be killed before the runtime's own timeout
-/// aborts the whole DEL.
+/// The time limit for each plugin's DEL, if the other pod network no longer serves new pods. That
+/// network's daemon may be gone, and its plugin may wait for the daemon forever. We must kill the
+/// plugin before the runtime's own timeout aborts the whole DEL.
 const DEL_TIMEOUT: Duration = Duration::from_secs(20);
 
 type Outcome = Result<Option<Value>, Error>;
@@ -93,22 +97,22 @@ pub fn route(
 /// did not pass them.
 ///
 /// Returns `None` if the lookup fails, because a failure must not block the other network's pods.
-/// The pod then gets the other network. If its annotations did ask for Berth, the servers report
-/// that as a problem.
+/// The pod is then attached to the other network. If its annotations did ask for Berth, the Berth
+/// servers report that as a problem.
 fn look_up(
     environment: &Environment,
     input: &Value,
     beside: &Beside,
     pod: &PodIdentity,
 ) -> Option<PodAnnotations> {
-    // Check only that the key is present, because runtimes written in Go pass `null` for a pod
-    // without annotations.
+    // Check that the key is present, whatever its value. Runtimes written in Go pass `null` for a
+    // pod without annotations.
     let are_passed = input["runtimeConfig"].get(POD_ANNOTATIONS).is_some();
     if are_passed || !beside.goes_by_annotations(&pod.namespace) {
         return None;
     }
-    // If an earlier ADD already went to the other network, this one must go there too, because the
-    // DEL will follow that record.
+    // If an earlier ADD for this sandbox went to the other network, this ADD must go there too. The
+    // later DEL will be sent to the network that was recorded then.
     if Record::find(environment).is_some() {
         return None;
     }
@@ -161,8 +165,9 @@ fn follow_record(
         return Ok(None);
     }
     delete(&mut record, beside)?;
-    // Berth has replaced the other network completely, and this sandbox is older than that. Its
-    // address may have been imported into the ledger, so release it there too.
+    // This sandbox was created before Berth was installed, and Berth has since replaced the other
+    // network completely. The sandbox's address may have been imported into Berth, so send the DEL
+    // to Berth too.
     if beside.is_none() && record.delegated_by().is_none() {
         return own();
     }
@@ -198,9 +203,11 @@ fn delete(record: &mut Record, beside: Option<&Beside>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Forwards a GC to the other network. The runtime lists only the attachments that it created
-/// through Berth's network. The other network's older attachments are added to that list, so that
-/// they are not collected.
+/// Forwards a GC to the other pod network. A GC removes every attachment that is not in its list of
+/// valid ones.
+///
+/// The runtime lists only the attachments that it created through Berth's network. So we add the
+/// other network's older attachments to the list, to keep them from being removed.
 fn collect(input: &Value, beside: &Beside) -> Outcome {
     let Ok(chain) = conf_dir::other_network(beside) else {
         return Ok(None);

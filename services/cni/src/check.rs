@@ -13,9 +13,11 @@ use crate::config::SpecVersion;
 use crate::error::{Code, Error};
 use crate::request::Request;
 
-/// Checks the interface's allocation against `prevResult`, and prints nothing on success. Fails
-/// with code 112 if Berth has allocated no address, or one that `prevResult` does not list.
-/// `prevResult` may list more addresses, because other plugins add their own.
+/// Checks the interface's allocation against `prevResult`, and prints nothing on success.
+///
+/// Fails with code 112 if Berth has no address for the interface, or if one of Berth's addresses is
+/// missing from `prevResult`. `prevResult` may list more addresses, because other plugins add their
+/// own.
 pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     request
         .config
@@ -47,8 +49,9 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     }
 }
 
-/// Converts the server's "not found" or "parameters changed" refusal into CHECK's `NotHeld` error.
-/// Other errors are converted as usual.
+/// Converts a failed request into CHECK's error. The server's `NotFound` and `ParametersChanged`
+/// codes both mean that the interface does not have the expected addresses, so they become
+/// `NotHeld`. Other errors are converted as usual.
 fn not_held(request: &Request, expected: &BTreeSet<IpAddr>, error: berth_client::Error) -> Error {
     let held = match error.code() {
         RefusalCode::NotFound => "no address",
@@ -64,8 +67,8 @@ fn not_held(request: &Request, expected: &BTreeSet<IpAddr>, error: berth_client:
     Error::new(Code::NotHeld, message)
 }
 
-/// Returns the addresses that `prevResult` lists for `interface`. An address without an interface
-/// index is included. An address of any other interface belongs to another plugin.
+/// Returns the addresses that `prevResult` lists for `interface`, including those that name no
+/// interface. Addresses of other interfaces are skipped, because they belong to other plugins.
 fn addresses_of(previous: &Value, interface: &str) -> Result<BTreeSet<IpAddr>, Error> {
     let wrong = |what: &str| {
         Error::config(format!(

@@ -58,8 +58,8 @@ pub struct Config {
     pub ipam: Ipam,
     /// The options for creating the pod's interface. Set only if berth-cni is the main plugin.
     pub link: Option<LinkOptions>,
-    /// The main plugin that the address is for, such as `bridge` or `macvlan`. `None` if berth-cni
-    /// does not recognize that plugin.
+    /// Describes the main plugin that will use the allocated address, such as `bridge` or
+    /// `macvlan`. `None` if berth-cni does not recognize that plugin.
     pub above: Option<Above>,
     /// The specific addresses that the caller requests in `runtimeConfig.ips`, or else in
     /// `args.cni.ips`. `None` if neither key is present.
@@ -73,8 +73,8 @@ pub struct Config {
     /// The unparsed list of attachments that a GC must keep, from `cni.dev/valid-attachments` or
     /// else `cni.dev/attachments`.
     pub valid_attachments: Option<Value>,
-    /// An error message if the network's name is longer than Berth allows. No ADD can have
-    /// succeeded with such a name.
+    /// An error message, set if the network's name is longer than Berth allows. Every ADD fails
+    /// with such a name, so the network cannot have any allocations.
     pub beyond_limits: Option<String>,
 }
 
@@ -181,8 +181,8 @@ impl Config {
         })
     }
 
-    /// Returns true if berth-cni is the IPAM plugin and the configuration names no server or
-    /// socket, not even under a misspelled or misplaced key.
+    /// Returns true if berth-cni is the IPAM plugin, and the configuration names no server or
+    /// socket. A misspelled or misplaced `endpoints` or `socket` key still counts as naming one.
     pub fn is_minimal(input: &Value) -> bool {
         let names_server = |object: &Value| {
             let keys = ["endpoints", "socket"];
@@ -199,8 +199,8 @@ impl Config {
     }
 }
 
-/// Returns true if an agent has run since the node booted. The agent's socket and its folder for
-/// queued DELs both remain after the agent stops.
+/// Returns true if an agent has run since the node booted. It checks for the agent's socket and for
+/// the agent's folder of queued DELs, which both remain after the agent stops.
 pub fn has_agent(socket: &str) -> bool {
     std::path::Path::new(socket).exists() || crate::spool::is_there(socket)
 }
@@ -218,14 +218,14 @@ fn network_name(top: &Section<'_>) -> Result<String, Error> {
 }
 
 /// Reads the specific addresses that the caller requests. `runtimeConfig.ips` takes precedence over
-/// `args.cni.ips`, because `runtimeConfig` serves a declared capability, while `args` are only
-/// hints.
+/// `args.cni.ips`. In CNI, `runtimeConfig` holds requests that the plugin has declared it supports,
+/// while `args` are only hints.
 fn requested(top: &Section<'_>) -> Result<Option<Requested>, Error> {
     let runtime = top.section("runtimeConfig")?;
     if let Some(runtime) = &runtime {
-        // When Berth runs beside another network, its conflist also declares capabilities that only
-        // the other network supports. So `mac` only causes a warning there, and `ipRanges` is not
-        // an error.
+        // When Berth shares the node with another pod network, Berth's conflist also declares that
+        // network's capabilities. The runtime may then pass `mac` and `ipRanges`, which Berth does
+        // not support. In that case we only warn about `mac`, and ignore `ipRanges`.
         let is_beside = top.value("beside").is_some();
         if is_beside && runtime.value("mac").is_some() {
             note(

@@ -1,11 +1,13 @@
-//! `berth-cni`, the CNI plugin. It reads a CNI call from the environment and stdin, forwards the
-//! call to the node's agent or to the Berth servers, and prints the result or the error as JSON on
-//! stdout. Messages for people go to stderr.
+//! `berth-cni`, the CNI plugin. It reads a CNI call from the environment and stdin, and forwards
+//! the call to the node's agent or to the Berth servers. It prints the result or the error as JSON
+//! on stdout. Messages for people go to stderr.
 //!
 //! The plugin knows nothing of how addresses are chosen, how interfaces are created, or which
 //! server is the leader. It must start within a millisecond, so it uses one thread and makes one
-//! request. If Berth runs beside another pod network, calls for that network's pods go to that
-//! network's plugins instead: see [`beside`].
+//! request.
+//!
+//! Berth can share a node with another pod network. Calls for that network's pods are forwarded to
+//! its plugins instead: see [`beside`].
 //!
 //! The modules are listed in the order in which a request passes through them.
 
@@ -91,8 +93,8 @@ fn main() -> ExitCode {
 /// Handles a DEL, even if the configuration is invalid. A DEL needs only the sandbox's ID and the
 /// address of an agent or a server.
 ///
-/// Succeeds without a request if the call would go to an agent that has not run since the node
-/// booted, because there is then nothing to release.
+/// If the DEL is meant for the node's agent, but the agent has not run since the node booted, there
+/// is nothing to release. The DEL then succeeds without sending a request.
 fn release(
     environment: Environment,
     decoded: &Result<Value, Error>,
@@ -122,12 +124,14 @@ fn release(
     }
 }
 
-/// Returns true if the agent may have created an interface for the pod, which requires that it has
-/// run since the node booted.
+/// Returns true if the agent may have created an interface for the pod. That is possible only if
+/// the agent has run since the node booted.
 ///
-/// A missing socket proves that the agent has not run only if the socket has the default path,
-/// because a custom path may be misspelled. The exception is when Berth runs beside another
-/// network: repeated DELs for that network's pods arrive here, and must succeed without an agent.
+/// Normally a missing socket shows that the agent has not run. But a custom socket path may just be
+/// misspelled, so we draw that conclusion in only two cases:
+/// - The socket has the default path.
+/// - Berth shares the node with another pod network. Repeated DELs for that network's pods arrive
+///   here, and must succeed without an agent.
 fn may_have_link(config: &Config, input: &Value) -> bool {
     match &config.ipam.server {
         Server::Socket(socket) if socket == config::AGENT_SOCKET || input["beside"].is_object() => {

@@ -1,8 +1,9 @@
 //! Reads and writes libcni's cache files, which record which network served each sandbox.
 //!
-//! When Berth delegates an ADD to another network, it writes the record that the runtime would have
-//! written without Berth. Such a sandbox is therefore deleted in the same way as one that is older
-//! than Berth. The runtime can also find the ADD's result after Berth is uninstalled.
+//! When Berth forwards an ADD to another network, it writes the record that the runtime would have
+//! written without Berth. Such a sandbox is therefore deleted in the same way as a sandbox created
+//! before Berth was installed. The record also lets the runtime find the ADD's result after Berth
+//! is uninstalled.
 
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -19,11 +20,11 @@ use super::chain::Chain;
 use crate::environment::Environment;
 use crate::error::{Code, Error};
 
-/// The key under which a record names the Berth network that delegated the ADD. libcni ignores this
-/// key.
+/// The JSON key that we add to a cache record when Berth forwards an ADD to another network. Its
+/// value is the name of Berth's own network. libcni ignores this key.
 const DELEGATED_BY: &str = "berthNetwork";
-/// The key under which a record stores the Unix time of its first failed DEL. libcni ignores this
-/// key.
+/// The JSON key that we add to a cache record when the sandbox's DEL first fails. Its value is the
+/// Unix time of that failure. libcni ignores this key.
 const FAILING_SINCE: &str = "berthDelFailedAtSeconds";
 
 /// A libcni cache record, which describes one sandbox's attachment to another pod network.
@@ -34,8 +35,8 @@ pub struct Record {
     json: Value,
 }
 
-/// Returns the attachments of `network` that are recorded in libcni's cache. Omits those that were
-/// delegated by the Berth network named `own`.
+/// Returns the attachments of `network` that are recorded in libcni's cache. Leaves out the
+/// attachments whose ADD was forwarded by the Berth network named `own`.
 pub fn attachments(network: &str, own: Option<&str>) -> Vec<ValidAttachment> {
     let attachment = |json: Value| {
         Some(ValidAttachment {
@@ -79,8 +80,9 @@ impl Record {
     /// disk.
     pub fn new(environment: &Environment, input: &Value, chain: Chain) -> Self {
         let name = chain.name();
-        // If both networks have the same name, use a different file name. Otherwise the runtime
-        // would overwrite this record with the one for Berth's network.
+        // If Berth's network and the other network have the same name, add ".beside" to the file
+        // name. Otherwise the runtime would overwrite this record when it writes the record for
+        // Berth's network.
         let apart = if input["name"] == name { ".beside" } else { "" };
         let file = folder().join(format!("{name}{apart}{}", ending(environment)));
         let pairs = environment.arguments.split(';');
@@ -100,8 +102,8 @@ impl Record {
         Self { chain, file, json }
     }
 
-    /// Finds the record for this container and interface. Returns `None` unless a network other
-    /// than Berth served the interface.
+    /// Finds the record for this container and interface, if another pod network served the
+    /// interface. Returns `None` if Berth served it, or if there is no record.
     pub fn find(environment: &Environment) -> Option<Self> {
         let ending = ending(environment);
         files(|name| name.ends_with(&ending))
@@ -118,8 +120,10 @@ impl Record {
         Some(Self { chain, file, json })
     }
 
-    /// Returns true if the sandbox belongs to another network. Terway's sandboxes count as Berth's,
-    /// because the agent adopts their interfaces and so must also handle their DELs.
+    /// Returns true if the sandbox belongs to another pod network.
+    ///
+    /// Sandboxes created by Terway (Alibaba Cloud's CNI plugin) count as Berth's. Berth's agent
+    /// takes over their interfaces, so it must also handle their DELs.
     fn is_foreign(&self) -> bool {
         let is_own = self.chain.leads_to_berth() || self.chain.name().starts_with("terway");
         self.delegated_by().is_some() || !is_own
@@ -173,8 +177,9 @@ impl Record {
         })
     }
 
-    /// Overwrites the record's file in place. Truncating the file first, or renaming a new file
-    /// over it, would make ext4 flush it to disk immediately.
+    /// Overwrites the record's file in place, which is fast. The alternatives are to truncate the
+    /// file first, or to rename a new file over it. Both would make ext4 flush the file to disk
+    /// immediately.
     fn overwrite(&self) -> io::Result<()> {
         fs::DirBuilder::new()
             .recursive(true)

@@ -56,8 +56,8 @@ impl Chain {
         self.plugins.first().map_or("", plugin::type_of)
     }
 
-    /// Returns true if running this chain may call Berth again. Multus always counts, because its
-    /// delegate network can be defined in the Kubernetes API, where we cannot see it.
+    /// Returns true if running this chain may call Berth again. Always true for Multus: it may
+    /// delegate to a network defined in the Kubernetes API, and we cannot see that definition.
     pub fn leads_to_berth(&self) -> bool {
         self.main_type().starts_with("multus") || self.plugins.iter().any(names_berth)
     }
@@ -156,8 +156,10 @@ impl Chain {
         SpecVersion::read(&self.head).is_ok_and(|version| version >= since)
     }
 
-    /// Builds the JSON for one plugin's stdin. It contains the plugin's configuration, the runtime
-    /// arguments for the capabilities that the plugin declares, and the command-specific `keys`.
+    /// Builds the JSON for one plugin's stdin. It contains:
+    /// - the plugin's configuration,
+    /// - those of `capability_args` for which the plugin declares a capability,
+    /// - the extra `keys` that this CNI command needs, such as `prevResult`.
     fn input(&self, config: &Value, capability_args: &Value, keys: &Value) -> Value {
         let mut input = config.clone();
         input["name"] = self.name().into();

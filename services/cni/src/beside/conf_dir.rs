@@ -14,7 +14,7 @@ use crate::config::PLUGIN_TYPE;
 use crate::error::{Code, Error};
 
 /// Plugins that are never skipped, even if their binary is missing. They filter or route a pod's
-/// packets, so a pod must not start without them.
+/// packets, so it is better to fail the ADD than to start the pod without them.
 const INDISPENSABLE: [&str; 5] = ["cilium-cni", "firewall", "sbr", "tuning", "vrf"];
 
 /// Returns the network that the runtime would use if Berth were not installed.
@@ -33,8 +33,9 @@ pub fn other_network(beside: &Beside) -> Result<Chain, Error> {
         if chain.main_type() == PLUGIN_TYPE {
             own.get_or_insert(chain);
         } else if !chain.leads_to_berth() && chain.main_type() != "loopback" {
-            // Drop the plugins that Berth's conflist also has. A service mesh adds its plugin to
-            // both conflists, and the runtime already runs the one in Berth's.
+            // Drop the plugins that are also in Berth's conflist, so that they do not run twice.
+            // For example, a service mesh adds its plugin to both conflists, and the runtime
+            // already runs it as part of Berth's.
             let chained = own.map(|own| own.plugins).unwrap_or_default();
             chain
                 .plugins
@@ -51,12 +52,12 @@ pub fn other_network(beside: &Beside) -> Result<Chain, Error> {
     Err(Error::new(Code::TryAgainLater, message))
 }
 
-/// Removes chained plugins whose binary no longer exists. Uninstalling a service mesh deletes its
-/// binary but edits only the first conflist, which is Berth's, so a stale entry remains in the
-/// other network's.
+/// Removes chained plugins whose binary no longer exists. This happens when a service mesh is
+/// uninstalled. The mesh deletes its binary, but removes its entry only from the first conflist,
+/// which is Berth's. A stale entry remains in the other network's conflist.
 ///
-/// The main plugin and the `INDISPENSABLE` ones are always kept. So are plugins with capabilities,
-/// because pods may request those features.
+/// The main plugin and the `INDISPENSABLE` plugins are always kept. So are plugins with
+/// capabilities, because pods may request those features.
 fn drop_uninstalled(chain: &mut Chain, file: &Path) {
     let main = chain.main_type().to_owned();
     chain.plugins.retain(|config| {
@@ -87,8 +88,9 @@ fn folder(beside: Option<&Beside>) -> &Path {
     Path::new(named.filter(|path| !path.is_empty()).unwrap_or(CONF_DIR))
 }
 
-/// Reads a network's configuration file. Like libcni, this extends a conflist with the `.conf`
-/// files in the subfolder that has the network's name.
+/// Reads a network's configuration file. A conflist may have a subfolder next to it that is named
+/// after the network. Like libcni, we append the `.conf` files in that subfolder to the list of
+/// plugins.
 fn read(file: &Path) -> Option<Chain> {
     let mut chain = Chain::parse(&fs::read(file).ok()?)?;
     if file.extension()? == "conflist" && !chain.is_set("loadOnlyInlinedPlugins") {

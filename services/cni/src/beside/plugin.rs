@@ -16,8 +16,8 @@ use crate::error::{Code, Error};
 /// An environment variable that is set for every plugin that we execute. It prevents endless
 /// recursion if such a plugin calls berth-cni again.
 const NESTED: &str = "BERTH_CNI_NESTED";
-/// How long to retry a plugin binary that cannot be executed because its installer is still writing
-/// it. libcni waits equally long.
+/// How many seconds to keep retrying if a plugin's binary is busy, because its installer is still
+/// writing it. libcni waits equally long.
 const BUSY_SECONDS: usize = 5;
 
 /// Returns true if this process was started, directly or indirectly, by another berth-cni.

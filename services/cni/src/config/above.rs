@@ -1,5 +1,6 @@
-//! Derives from the main plugin's configuration which subnets would work for its pods. The servers
-//! use this only as a hint when they choose a subnet, and never to refuse a request.
+//! Reads the main CNI plugin's configuration to find out which subnets would work for its pods. The
+//! servers use the result only as a hint when they choose a subnet. They never refuse a request
+//! because of it.
 
 use std::net::IpAddr;
 
@@ -12,7 +13,8 @@ use super::section::Section;
 /// The bridge name that the `bridge` plugin uses by default.
 const BRIDGE: &str = "cni0";
 
-/// Describes how the main plugin, which calls berth-cni for an address, connects its pods.
+/// Describes how the main CNI plugin connects its pods. The main plugin is the one that creates the
+/// interface, and calls berth-cni to get an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Above {
     routes_subnets: bool,

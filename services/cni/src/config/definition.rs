@@ -1,9 +1,10 @@
-//! Parses the Whereabouts and `host-local` keys in the `ipam` object. Each such key is either
-//! supported, or reported with advice on what to write instead.
+//! Parses the keys in the `ipam` object that come from two other IPAM plugins, Whereabouts and
+//! `host-local`. Each such key is either supported, or reported with advice on what to write
+//! instead.
 //!
-//! This module never fails a call itself, but passes the errors on to the servers. Earlier releases
-//! ignored these keys, and only the servers can check whether the network already has pods that
-//! depend on that.
+//! This module never fails a call itself, but passes the errors on to the servers. Earlier Berth
+//! releases ignored these keys, so a working network may contain invalid ones. Only the servers can
+//! check whether the network already has pods.
 
 mod dns;
 mod subnets;

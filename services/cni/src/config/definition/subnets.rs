@@ -33,9 +33,9 @@ struct Subnet {
     cidr: IpNet,
     gateway: Option<IpAddr>,
     ranges: Vec<AddressRange>,
-    /// Whether the servers may create the subnet automatically. False if it is defined with
-    /// Whereabouts' key `range`, because existing Whereabouts pods may have addresses that must be
-    /// imported first.
+    /// Whether the servers may create the subnet automatically. False if the subnet is defined with
+    /// the Whereabouts key `range`. Pods started under Whereabouts may already use addresses in
+    /// that range, and those must be imported first.
     may_create: bool,
 }
 
@@ -78,8 +78,9 @@ fn items<'a>(path: &str, list: Option<&'a Value>) -> Result<Vec<(String, &'a Val
     }
 }
 
-/// Merges a `host-local` range set into one subnet, because `host-local` assigns one address from
-/// any range of a set. Fails if the ranges have different subnets or gateways.
+/// Merges a `host-local` range set (one entry of `ranges`) into a single subnet. `host-local`
+/// treats a set as one pool, and gives the pod one address from it. Fails if the ranges have
+/// different subnets or gateways.
 fn range_set(path: &str, set: &Value) -> Result<Option<Subnet>, Error> {
     let mut whole: Option<Subnet> = None;
     for (path, entry) in items(path, Some(set))? {
@@ -113,9 +114,10 @@ fn listed(path: &str, entry: &Value) -> Result<Subnet, Error> {
     one(&section)?.ok_or_else(missing)
 }
 
-/// Applies a top-level `ipam.gateway` to the listed subnet that contains it, because Whereabouts
-/// sets the gateway next to `ipRanges`. Fails on any other top-level range key, which would have no
-/// effect.
+/// Handles range keys that appear directly in `ipam`, when the subnets are defined in a list.
+///
+/// Whereabouts puts `gateway` next to `ipRanges`, so that gateway is applied to the subnet that
+/// contains it. Any other range key would have no effect there, and is an error.
 fn apply_shared_keys(ipam: &Section<'_>, subnets: &mut [Subnet]) -> Result<(), Error> {
     let gateway = address(ipam, &["gateway"])?;
     let is_left =
