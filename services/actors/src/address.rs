@@ -59,8 +59,8 @@ pub(crate) trait Mailbox<A: Actor>: Send + Sync {
     fn push(&self, job: Job<A>);
 }
 
-/// The state that an actor shares with all its addresses: the mailbox, its capacity, and the
-/// numbers of queued messages and of live addresses.
+/// The state that an actor shares with all of its `Address` handles. It has the mailbox and its
+/// capacity, and counts the queued messages and the live handles.
 pub(crate) struct Core<A: Actor> {
     mailbox: Box<dyn Mailbox<A>>,
     capacity: usize,
@@ -128,8 +128,9 @@ impl<A: Actor> Address<A> {
     /// Queues a message even if the mailbox is full. If the actor has ended, the message is
     /// dropped.
     ///
-    /// Use this only for answers to the actor's own requests, whose number the actor limits itself,
-    /// and for messages that it must not miss, such as the feed of ledger changes.
+    /// Use this method for only two kinds of message:
+    /// - Answers to the actor's own requests. The actor itself limits how many of these there are.
+    /// - Messages that the actor must not miss, such as notifications that the ledger has changed.
     pub fn deliver<M: Send + 'static>(&self, message: M)
     where
         A: Handler<M>,

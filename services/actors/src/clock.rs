@@ -12,8 +12,8 @@ pub trait Clock: Send + Sync + 'static {
     /// decreases.
     fn now_ms(&self) -> u64;
 
-    /// Returns the wall-clock time in ms since 1970. It may jump, so use it only together with
-    /// times from other machines.
+    /// Returns the wall-clock time in ms since 1970. This clock may jump, so use it only to compare
+    /// with times from other machines.
     fn wall_ms(&self) -> u64;
 }
 

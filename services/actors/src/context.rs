@@ -49,8 +49,8 @@ impl<A: Actor> Context<A> {
         self.clock.now_ms()
     }
 
-    /// Returns the actor's own address. An actor that stores this address must be stopped
-    /// explicitly, because its last address is then never dropped.
+    /// Returns the actor's own address. An actor normally ends when its last address is dropped.
+    /// That never happens if the actor stores this address, so it must then be stopped explicitly.
     pub fn address(&self) -> Address<A> {
         Address::of(&self.core)
     }

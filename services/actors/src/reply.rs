@@ -23,8 +23,9 @@ pub struct Waiting<T> {
     receiver: oneshot::Receiver<T>,
 }
 
-/// The error for a [`Reply`] that was dropped without an answer, because its actor or the leader's
-/// term ended. The request may or may not have taken effect.
+/// The error for a [`Reply`] that was dropped without an answer. This happens when the answering
+/// actor stops, for example because the server is no longer the leader. The request may or may not
+/// have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an internal task stopped before it replied; the request may or may not have taken effect")]
 pub struct Unanswered;

@@ -29,8 +29,8 @@ impl Spawner {
         Self { adapter, clock }
     }
 
-    /// Creates a spawner that runs each actor as a plain tokio task. This adapter shows that no
-    /// actor depends on actix, and it is equally fit for use.
+    /// Creates a spawner that runs each actor as a plain tokio task. This adapter exists to prove
+    /// that no actor depends on actix, but it is also fit for production use.
     pub fn plain(clock: Arc<dyn Clock>) -> Self {
         let adapter = Adapter::Plain;
         Self { adapter, clock }

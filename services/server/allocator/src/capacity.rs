@@ -1,8 +1,8 @@
-//! Computes a node's pod capacity from its instance type and its pool's ENI mode. A node without a
-//! pool uses the mode in which pods share ENIs.
+//! Computes how many pods fit on a node. This depends on the node's instance type, and on whether
+//! its node pool lets pods share ENIs. On a node without a pool, pods share ENIs.
 //!
-//! If the built-in catalogue lacks an instance type and a cloud is configured, the limits come from
-//! the cloud API. See [`InstanceTypes`].
+//! The limits of an instance type come from a built-in catalogue. If the type is not in the
+//! catalogue and a cloud is configured, they come from the cloud API. See [`InstanceTypes`].
 
 mod instance_types;
 
@@ -34,7 +34,7 @@ pub fn stack(ledger: &Ledger, vswitches: &[VSwitchId]) -> Stack {
     }
 }
 
-/// Returns a message that explains why the node fits fewer pods than its registered instance type
+/// Returns a message that explains why the node has room for fewer pods than its instance type
 /// allows. Returns `None` if the node has its full capacity.
 pub(crate) fn why_reduced(node: &Node) -> Option<String> {
     node.usable.map(|_| {
@@ -72,9 +72,9 @@ impl InstanceTypes {
     /// Checks whether a node of this instance type may join the cluster. An empty type name always
     /// passes.
     ///
-    /// The check fails if the type fits too few pods, or has too few IPv6 addresses for them. The
-    /// error gives both the actual and the required number. With `allow_few_pods`, only limits that
-    /// the cloud itself enforces fail the check.
+    /// The check fails if the type has room for too few pods, or has too few IPv6 addresses for
+    /// them. The error gives both the actual and the required number. If `allow_few_pods` is set,
+    /// the check fails only on limits that the cloud itself enforces.
     pub fn may_join(
         &self,
         instance_type: &InstanceType,

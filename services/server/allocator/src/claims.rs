@@ -1,6 +1,8 @@
-//! The parts of a claim's life cycle that depend on Kubernetes. This code does no I/O. It reads the
-//! ledger and the Kubernetes state that the operator reports, and returns commands to propose or
-//! warnings to show.
+//! Manages the parts of a claim's life cycle that depend on Kubernetes. A claim reserves a static
+//! address for a pod.
+//!
+//! This code does no I/O. It reads the ledger, and the Kubernetes state that the operator reports.
+//! It returns commands for the ledger, or warnings for the administrator.
 
 mod expiry;
 mod notes;
@@ -19,8 +21,9 @@ use berthd_facts::Facts;
 use expiry::Expiry;
 use std::sync::Arc;
 
-/// The number of claims with a pod, and of claims without one, that one step of the sweep checks.
-/// At this rate, 100,000 claims are checked within minutes, at no noticeable cost.
+/// The page size of the periodic sweep over all claims. Each step checks up to this many claims
+/// that have a pod, and up to this many that have none. At this rate, 100,000 claims are checked
+/// within minutes, at no noticeable cost.
 const CLAIMS_PER_LOOK: usize = 512;
 
 /// The inputs for checking claims: the leader's view of the ledger, the Kubernetes state that the
@@ -40,8 +43,8 @@ pub(crate) struct Due {
     pub reason: &'static str,
 }
 
-/// Checks all claims in turn, one page at a time. A new leader starts the sweep from scratch, which
-/// can only delay the expiry of claims.
+/// The state of the periodic sweep, which checks all claims one page at a time. A new leader starts
+/// the sweep from the beginning. This is safe: at worst, a claim expires a little later.
 #[derive(Debug, Default)]
 pub(crate) struct Sweep {
     vacant_after: ClaimId,
@@ -76,9 +79,9 @@ fn cursor_after(page: &[Arc<Claim>]) -> ClaimId {
 }
 
 impl Inputs<'_> {
-    /// Returns true if the cluster's reported Kubernetes state was confirmed by the API server
-    /// after `bound_at_ms`, when a pod got its address. Older state may lack that pod merely
-    /// because the pod is new.
+    /// Returns true if our copy of the cluster's Kubernetes state is newer than `bound_at_ms`, the
+    /// time at which a pod got its address. The copy is as new as its last confirmation by the API
+    /// server. If the copy is older, the pod may be missing from it just because the pod is new.
     pub fn has_facts_since(&self, cluster: &ClusterName, bound_at_ms: u64) -> bool {
         let since_bind_ms = self.ledger_ms.saturating_sub(bound_at_ms);
         self.facts

@@ -25,12 +25,14 @@ use berth_domain::command::{Command, Proposal};
 use berth_domain::id::Principal;
 use std::sync::Arc;
 
-/// How long an unused ENI that is missing from the ledger must have been seen before Berth deletes
-/// it. This is both the default and the lowest non-zero value of `--orphan-after-s`. The delay does
-/// not apply during `berthctl cloud release`.
+/// How long Berth waits before it deletes an orphaned ENI, which is an unused ENI that is missing
+/// from the ledger. The wait starts when the ENI is first seen. This value is the default of
+/// `--orphan-after-s`, and also its lowest non-zero value. There is no wait during
+/// `berthctl cloud release`.
 pub const ORPHAN_AFTER_MS: u64 = 600_000;
 
-/// The cloud client and its settings, from which each leader term's [`CloudActor`] is created.
+/// The cloud client and its settings. Whenever a server becomes the leader, it creates a
+/// [`CloudActor`] from these.
 #[derive(Clone)]
 pub struct Provision {
     /// The function that sends calls to the cloud API.
@@ -40,8 +42,9 @@ pub struct Provision {
     /// True if pod addresses are on cloud ENIs. It is false on a routed network, where no cloud job
     /// is started and existing jobs wait.
     pub makes_enis: bool,
-    /// How long after first seeing it Berth deletes an unused ENI that it created but that is
-    /// missing from the ledger. `None` disables this cleanup.
+    /// How long Berth waits before it deletes an orphaned ENI, counted from when the ENI is first
+    /// seen. An orphan is an unused ENI that Berth created, but that is missing from the ledger.
+    /// `None` disables this cleanup.
     pub orphan_after_ms: Option<u64>,
 }
 

@@ -38,8 +38,9 @@ impl InstanceTypes {
             && known.is_none_or(|limits| limits.trunk_members().is_none())
     }
 
-    /// Returns how many pods on a node of this type can have their own member ENI on the node's
-    /// trunk ENI. Returns `None` if the caller must wait for the cloud API to report that limit.
+    /// Returns how many member ENIs a node of this type can have. A member ENI belongs to one pod,
+    /// and is attached through the node's trunk ENI. Returns `None` if the caller must wait for the
+    /// cloud API to report that limit.
     pub(crate) fn trunk_members(&self, instance_type: &InstanceType) -> Option<u32> {
         let known = self.find(instance_type);
         let members = known.and_then(|limits| limits.trunk_members());

@@ -12,11 +12,11 @@ use berthd_facts::Lookup;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How long a workload must stay scaled down before its surplus claim is deleted. A workload that
-/// is scaled down and up again within this time keeps the address.
+/// The grace period after a scale-down, before a claim that the workload no longer needs is
+/// deleted. If the workload is scaled up again within this time, it keeps the address.
 const SEEN_TWICE_MS: u64 = 30_000;
-/// The interval at which a claim's TTL is extended, or a quarter of the TTL if that is shorter. A
-/// claim may therefore expire this much later than its TTL, but never earlier.
+/// How often a claim's TTL is extended. If a quarter of the TTL is shorter than this, that interval
+/// is used instead. A claim may therefore expire up to one interval late, but never early.
 const EXTENDED_EVERY_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
@@ -110,8 +110,9 @@ fn end(claim: &Claim, version: FactsVersion, reason: &'static str) -> Due {
     }
 }
 
-/// If the pod, virtual machine or IPAMClaim that the claim is named after has been deleted, returns
-/// the version of the Kubernetes state that shows this. Otherwise returns `None`.
+/// Checks whether the claim's owner has been deleted. The owner is the pod, virtual machine or
+/// IPAMClaim that the claim is named after. Returns the version of the Kubernetes state that shows
+/// the deletion, or `None` if no deletion is known.
 fn owner_deleted(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
     let bound_at_ms = claim.life_cycle.as_ref().map_or(0, |row| row.bound_at_ms);
     match inputs.facts.of_claim(&claim.name) {
@@ -119,22 +120,24 @@ fn owner_deleted(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
             .has_facts_since(&claim.name.cluster, bound_at_ms)
             .then_some(version),
         Some(_) => None,
-        // The claim is not named after a pod, so the age of the Kubernetes state need not be
-        // checked. A virtual machine gets its claim only after that state includes the machine.
+        // The claim is not named after a pod, so there is no need to check that our copy of the
+        // Kubernetes state is recent. A virtual machine gets its claim only after it has appeared
+        // in that copy.
         None => inputs.facts.without_owner(&claim.name),
     }
 }
 
-/// If the claim's workload has been scaled down so that it no longer needs the claim, returns the
-/// version of the Kubernetes state that shows this.
+/// Checks whether the claim's workload has been scaled down so far that it no longer needs the
+/// claim. If so, returns the version of the Kubernetes state that shows this.
 ///
-/// Returns `None` if the workload is missing altogether. It may have been deleted only briefly, and
-/// Kubernetes keeps a StatefulSet's volumes in that case too.
+/// Returns `None` if the workload is missing altogether, because it may be about to be created
+/// again. Kubernetes keeps the volumes of a deleted StatefulSet too.
 fn surplus(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
     let Inputs { view, facts, .. } = inputs;
     let name = &claim.name;
-    // Keep the claim if its owner is a custom resource. The operator does not report those, and a
-    // built-in workload with the same kind and name would be unrelated.
+    // Keep the claim if its owner is a custom resource, because the operator does not report custom
+    // resources. The lookup below could find only an unrelated built-in workload with the same kind
+    // and name.
     if claim.owners().is_some_and(Owners::has_group) {
         return None;
     }
@@ -154,8 +157,8 @@ fn surplus(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
                 let pod = pod_of_slot(template, *number, *view).and_then(stateful_set_of);
                 pod.is_some_and(|(_, ordinal)| ordinals.contains(&ordinal))
             };
-            // Also keep the claims with the lowest slot numbers while some replica has no slot of
-            // its own.
+            // Some replica may not have a slot (a numbered claim) of its own yet. In that case,
+            // also keep the slots whose numbers are below the replica count.
             let is_needed = (*number as usize) < replicas
                 && (0..template.slots).filter(has_replica).count() < replicas;
             (has_replica(number) || is_needed, version)

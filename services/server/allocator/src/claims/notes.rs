@@ -1,5 +1,5 @@
-//! Finds information in Kubernetes or in the history that must be stored in a claim, because the
-//! ledger cannot derive it.
+//! Fills in information that a claim lacks, from Kubernetes or from the history of changes. The
+//! ledger cannot derive this information itself, so it must be stored in the claim.
 
 use super::{Due, Inputs};
 use crate::release_policy;
@@ -25,9 +25,10 @@ pub(super) fn outlives_its_pod(claim: &Claim) -> bool {
     claim.name.pod().is_some() && claim.policy != Policy::Delete
 }
 
-/// Returns a command that adds information about the claim's current pod to the claim, if any is
-/// missing. That is either the release policy of a recovered claim, or the fact that the pod's
-/// workload never reuses pod names.
+/// Returns a command that copies missing information from the claim's current pod into the claim.
+/// Returns `None` if nothing is missing. The information is one of these:
+/// - The release policy, if the claim was recreated during a recovery.
+/// - The pod's workload, if that workload never reuses pod names.
 pub(super) fn from_facts(claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
     let ClaimState::Bound { key, .. } = &claim.state else {
         return None;
@@ -61,9 +62,9 @@ pub(super) fn from_facts(claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
     })
 }
 
-/// Returns the release policy that a new claim would get from an ADD of the pod `holder`. The
-/// annotations of other CNI plugins are ignored, because only a real ADD shows whether its network
-/// honours them.
+/// Returns the release policy that the pod `holder` requests, as if a CNI ADD were creating its
+/// claim now. Annotations meant for other CNI plugins are ignored. Only a real ADD would show
+/// whether the pod's network honours them.
 fn asked_policy(
     claim: &Claim,
     holder: &Allocation,
@@ -87,9 +88,9 @@ fn asked_policy(
     }
 }
 
-/// Searches the history to find out whether a pod has ever held the claim under its current name,
-/// and returns a command that records the result. This is needed for [old claims that do not store
-/// this](Claim::is_in_doubt). Returns `None` if the history no longer has the answer.
+/// Searches the history to find out whether a pod has ever held the claim under its current name.
+/// Returns a command that stores the answer in the claim, or `None` if the history no longer has
+/// the answer. Only [claims created by older versions](Claim::is_in_doubt) lack this information.
 pub fn note_from_history(claim: &Claim, newest_first: &[EventGroup]) -> Option<Command> {
     let mut changes = newest_first
         .iter()

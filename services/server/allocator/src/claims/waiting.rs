@@ -1,5 +1,6 @@
-//! Finds out whether a pod exists that would get a given claim. This needs a scan of the pods if
-//! the claim is not named after a pod, but after a key, a template's slot or a virtual machine.
+//! Finds out whether any existing pod would get a given claim. If the claim is named after a pod, a
+//! simple lookup is enough. A claim can also be named after a key, a numbered slot of a claim
+//! template, or a virtual machine. In those cases the pods must be scanned.
 
 use super::Inputs;
 use crate::request::slots::own_slot;
@@ -14,7 +15,7 @@ use std::collections::{HashMap, HashSet};
 /// several checks.
 const SCAN_EVERY_MS: u64 = 10_000;
 
-/// Identifies claims that a pod requests, within the pod's namespace.
+/// Identifies one or more claims that a pod requests. The claims are in the pod's namespace.
 #[derive(Debug, PartialEq, Eq, Hash)]
 enum Want {
     Claim(ClaimIdentity),
@@ -105,8 +106,9 @@ fn named_by(named: &NamedPod, inputs: &Inputs<'_>) -> Vec<Want> {
     claims.chain(vm.map(|vm| Want::Vm(vm.to_owned()))).collect()
 }
 
-/// Returns the slots (numbered claims) of a claim template that its waiting pods would get. Each
-/// pod without a slot gets its own slot if it has one, and otherwise the lowest free slot.
+/// Predicts which slots of a claim template its waiting pods would get. A slot is one of the
+/// template's numbered claims. If a slot is reserved for a pod, the pod gets that slot. Otherwise
+/// it gets the lowest free slot.
 fn next_slots(template: &ClaimTemplate, pods: &[NamedPod], inputs: &Inputs<'_>) -> Vec<Want> {
     let mut holders = HashSet::new();
     let mut free = Vec::new();

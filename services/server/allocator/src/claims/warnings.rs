@@ -24,8 +24,8 @@ pub enum Kind {
 pub struct Warning {
     pub claim: ClaimName,
     pub kind: Kind,
-    /// True if the pod that the claim is named after exists, so that a Kubernetes event can be
-    /// attached to it.
+    /// True if the claim is named after a pod that still exists. A Kubernetes event can then be
+    /// attached to that pod.
     pub pod_exists: bool,
     /// A message that gives the cause and the remedy.
     pub message: String,
@@ -82,8 +82,8 @@ fn unusable(claim: &Claim, pod: Option<&Lookup>) -> Option<String> {
 }
 
 /// Returns true if the pod name looks as if Kubernetes generated it. This guess is used when the
-/// pod's owner was never recorded. The checks for digits rule out names such as "db-pgsql", and a
-/// StatefulSet's "db-24567".
+/// pod's owner was never recorded. The name must contain a digit, which rules out "db-pgsql". Its
+/// suffix must not be all digits, which rules out the StatefulSet pod "db-24567".
 fn looks_generated(pod: &str) -> bool {
     pod.rsplit_once('-').is_some_and(|(_, suffix)| {
         suffix.len() == 5

@@ -1,5 +1,5 @@
-//! The `CloudActor` itself. It is a thin shell that passes messages to [`CloudState`], which has
-//! the logic, and performs the effects that it returns.
+//! The `CloudActor` itself, a thin shell around [`CloudState`]. The actor passes each message to
+//! the state, which has all the logic, and then performs the effects that the state returns.
 
 use super::compare::{self, Judged};
 use super::message::{Changed, CheckMachine, End, LastAudit, LoadInstanceType, Observe, SendCall};
@@ -37,8 +37,8 @@ pub struct CloudActor {
     asking: Vec<LoadInstanceType>,
 }
 
-/// A message with the differences between the addresses that other cloud resources use in a
-/// vSwitch, and the ledger's record of them.
+/// A message that lists how a vSwitch's foreign addresses differ from the ledger's record. Foreign
+/// addresses are those that other cloud resources use.
 struct ForeignChanges(NoteForeign);
 
 struct SurveyEnded(VSwitchId);
@@ -53,8 +53,8 @@ struct Settled {
     committed: Committed,
 }
 
-/// How long a call may wait before it is sent. An older call is dropped, because the next leader
-/// relies on all of its predecessor's calls having ended within a known time.
+/// The longest time that a cloud call may wait before it is sent. After that, the call is dropped.
+/// This limit lets a new leader know when all calls of the previous leader must have ended.
 const ORDER_LIFE: Duration = Duration::from_secs(60);
 
 /// Returns a function that checks whether a call may still be sent. That is the case while this
@@ -256,8 +256,9 @@ impl Handler<ForeignChanges> for CloudActor {
         tracing::info!(%vswitch, come = news.come.len(), gone = news.gone.len(), "the addresses that other cloud resources use in this vSwitch have changed");
         for (index, command) in commands.into_iter().enumerate() {
             let address = context.address();
-            // Report the end of the vSwitch scan when the last command is answered. The journal
-            // answers in order, and only after the actors were sent the resulting changes.
+            // Report that the vSwitch scan has ended when the last command is answered. The journal
+            // answers commands in order, and answers only after it has sent the changes to the
+            // actors. So by then the actors have been sent all results of the scan.
             let reply = Reply::call(move |_: Result<Committed, Unanswered>| {
                 if index == last {
                     address.deliver(SurveyEnded(vswitch));

@@ -1,7 +1,9 @@
-//! Compares the cloud's ENIs with the ledger, and lists the differences. This code does no I/O.
+//! Compares the cloud's list of ENIs with the ledger, and returns the differences. This code does
+//! no I/O.
 //!
-//! ENIs and addresses are skipped if a cloud job is changing them, or has changed them since the
-//! listing began, because the two sides may then differ briefly. A missing tag is always reported.
+//! While a cloud job changes an ENI or an address, the cloud and the ledger may differ briefly. The
+//! comparison therefore skips anything that a job is changing, or has changed since the listing
+//! began. A missing tag is always reported.
 
 mod adoption;
 mod inventory;
@@ -39,18 +41,19 @@ pub struct Audit {
     /// The listed ENIs that are missing from the ledger, each with the monotonic time at which it
     /// was first seen.
     pub orphans: BTreeMap<CloudEniId, u64>,
-    /// The addresses that a cloud job has changed since the listing began, or so shortly before
-    /// that the listing may not show the change.
+    /// The addresses for which the listing may be out of date. A cloud job changed them either
+    /// after the listing began, or shortly before.
     pub moved: BTreeSet<IpAddr>,
     /// The ENIs whose addresses a cloud job has changed recently. These are the ENIs of the
     /// addresses in `moved`.
     pub busy: BTreeSet<EniNumber>,
-    /// The ENIs of uncertain ownership. They are in Berth's vSwitches or on its nodes, and their
-    /// tag may belong to this cluster or to an earlier installation.
+    /// The ENIs whose owner is uncertain. They are in Berth's vSwitches or on its nodes. However,
+    /// their tag does not show whether they belong to this cluster or to an earlier installation.
     pub unowned: Vec<CloudEni>,
-    /// Maps the ID of each ENI that could not be adopted into the ledger to the reason.
+    /// The reason why each ENI could not be adopted (added to the ledger), keyed by the ENI's cloud
+    /// ID.
     pub refused: BTreeMap<String, String>,
-    /// Maps each ENI whose security groups Berth cannot update to the reason.
+    /// For each ENI whose security groups Berth cannot update, the reason why.
     pub outdated: BTreeMap<EniNumber, String>,
     pub inventory: Inventory,
 }
@@ -73,15 +76,16 @@ pub(super) fn changes_eni(job: &Job) -> bool {
 }
 
 /// Returns true if Berth is changing the ENI, or has changed it since the audit began. Jobs that
-/// only change addresses do not count, because a busy ENI has such a job every minute and would
-/// never be compared.
+/// only change addresses do not count. A busy ENI has such a job every minute, so counting them
+/// would exclude it from every comparison.
 fn is_worked_on(ledger: &Ledger, audit: &Audit, eni: &Eni) -> bool {
     let mut jobs = ledger.jobs_of(eni.node);
     audit.touched.contains(&eni.number) || jobs.any(|job| job.eni == eni.number && changes_eni(job))
 }
 
-/// Returns the security groups that the ENI should have. An ENI that follows its node's pool should
-/// have the pool's groups. Any other ENI keeps the groups that it was created with.
+/// Returns the security groups that the ENI should have. If the ENI takes its settings from its
+/// node's pool, these are the pool's current groups. Any other ENI keeps the groups that it was
+/// created with.
 fn wanted_groups<'a>(ledger: &'a Ledger, eni: &'a Eni) -> &'a [SecurityGroup] {
     let node = ledger.node(eni.node).filter(|_| eni.follows_pool());
     let of_pool = node.and_then(|node| Some(ledger.pool_of(node)?.groups_of(node)));
