@@ -26,11 +26,12 @@ pub fn veths() -> Result<BTreeSet<String>, Error> {
     Ok(own.map(|link| link.name).collect())
 }
 
-/// Removes the routes, rules, proxy entries and host ports of the terminated pods whose addresses
-/// are in `ended`.
+/// Cleans up after terminated pods, whose addresses are in `ended`. Removes their routes, routing
+/// rules, proxy ARP/ND entries and host ports.
 ///
-/// Also narrows subnet-wide routing rules to the remaining pods, so that the rules do not affect
-/// pods that another CNI plugin starts in the same subnet.
+/// Also replaces each routing rule for a whole subnet with rules for the remaining pods only.
+/// Another CNI plugin may start pods in the same subnet, and Berth's rules must not affect those
+/// pods.
 pub fn shrink(ended: &BTreeSet<IpAddr>) -> Result<(), Error> {
     let mut kernel = Kernel::open()?;
     let mut overlay_pods = Vec::new();
@@ -91,15 +92,17 @@ fn close_host_ports(ended: &BTreeSet<IpAddr>) -> Result<(), Error> {
         .during("close the host ports of ended pods")
 }
 
-/// Removes the nftables tables that block the node's ARP and ND replies for static addresses when
-/// the node's lease expires. Afterwards, the node replies without needing a lease.
+/// Removes the proxy fence. The fence is a set of nftables tables that block the node's ARP and ND
+/// replies for static addresses once the node's lease has expired. Without these tables, the node
+/// replies whether or not it has a lease.
 pub fn lift_proxy_fence() -> Result<(), Error> {
     ManagedTable::remove(ProxyFence::tables())
 }
 
-/// Removes the routes to `--pod-cidr` and the nftables tables that an earlier agent left behind.
-/// This is for nodes on which Berth now only assigns addresses. Does nothing while the node still
-/// has pod interfaces that Berth manages.
+/// Cleans up a node on which Berth used to run the pod network, but now only assigns addresses.
+/// Removes the routes to `--pod-cidr` and the nftables tables that the earlier agent left behind.
+///
+/// Does nothing while the node still has pod interfaces that Berth manages.
 pub fn remove_subnet_routes() -> Result<(), Error> {
     let mut kernel = Kernel::open()?;
     let has_pods = kernel

@@ -95,9 +95,9 @@ fn find_link(
     Ok(Uplink::choose(kernel, settings, settings.uplink.as_deref())?.link)
 }
 
-/// Makes the node reply to ARP and ND requests for exactly the addresses in `wanted`. The kernel
-/// keeps replying even if the agent stops. Returns the addresses whose proxy entries had to be
-/// added.
+/// Makes the node reply to ARP and ND requests for exactly the addresses in `wanted`, by adding and
+/// removing proxy neighbour entries. The kernel keeps replying even if the agent stops. Returns the
+/// addresses for which an entry was added.
 pub fn set_proxies(wanted: &BTreeMap<IpAddr, Interface>) -> Result<BTreeSet<IpAddr>, Error> {
     let mut kernel = Kernel::open_as(Protocol::Announce)?;
     let mut items = Items::new();
@@ -109,8 +109,8 @@ pub fn set_proxies(wanted: &BTreeMap<IpAddr, Interface>) -> Result<BTreeSet<IpAd
     for stale in present.difference(&items) {
         outcome = outcome.and(kernel.remove(stale));
     }
-    // Also count the proxy entries that belong to pods in routed mode. Such a pod has an identical
-    // entry on the uplink, and the kernel stores only one of the two.
+    // A pod in routed mode already has a proxy entry on the uplink, and the kernel cannot store an
+    // identical entry twice. So treat those pods' entries as present too.
     present.extend(Kernel::open()?.proxies()?);
     let mut added = BTreeSet::new();
     for item in items.difference(&present) {
@@ -146,8 +146,8 @@ pub fn is_in_networks(subnet: IpNet, networks: &[IpNet]) -> bool {
     networks.iter().any(|own| survey::overlap(*own, subnet))
 }
 
-/// Removes the proxy entries of all announced addresses except those in `kept`, so that the node
-/// stops replying to ARP and ND requests for them.
+/// Stops the node from answering ARP and ND requests for announced addresses, by removing their
+/// proxy entries. The addresses in `kept` are left alone.
 pub fn retain(kept: &BTreeSet<IpAddr>) -> Result<(), Error> {
     let mut kernel = Kernel::open_as(Protocol::Announce)?;
     let mut entries = kernel.proxies()?;

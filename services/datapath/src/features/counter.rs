@@ -14,8 +14,8 @@ use crate::Transport;
 use crate::kernel::from_octets;
 use crate::kernel::nftables::{Field, Key, Nftables, RecordedFlow, Set, SetKind, Step, TableId};
 
-/// The tolerance for comparing expiry times. Two readings of the same set element's expiry time
-/// differ by less than this.
+/// The margin of error when comparing expiry times. If a set element's expiry time is read twice,
+/// the two results differ by less than this.
 const JITTER: Duration = Duration::from_secs(1);
 
 /// Describes a group of four nftables sets that count packets. IPv4 and IPv6 each have one set for
@@ -30,8 +30,8 @@ pub struct FlowSets {
     pub has_original_source: bool,
 }
 
-/// The packets that one source sent to one destination address and port between two readings of the
-/// counters.
+/// A count of the packets that one source sent to one destination address and port. It covers the
+/// time between two readings of the counters.
 #[derive(Clone, Debug)]
 pub struct CountedFlow {
     pub source: IpAddr,
@@ -96,8 +96,8 @@ impl FlowSets {
         shapes().map(set).collect()
     }
 
-    /// Returns the nftables rules that count packets into the sets, each as a list of steps. Every
-    /// packet matches exactly one rule.
+    /// Returns the nftables rules that count packets in these sets. Each rule is a list of steps,
+    /// and every packet matches exactly one rule.
     pub fn rules(&self) -> Vec<Vec<Step>> {
         let transports = [Transport::Tcp, Transport::Udp, Transport::Sctp];
         let transports = transports.map(|transport| Field::Protocol.is(&[transport as u8]));
@@ -121,8 +121,8 @@ impl FlowSets {
         rules
     }
 
-    /// Returns one IPv4 rule and one IPv6 rule, as lists of steps, that count packets that have
-    /// ports but no conntrack entry.
+    /// Returns two nftables rules, for IPv4 and IPv6, that count packets without a conntrack entry.
+    /// The rules are only for protocols that have ports.
     pub fn untracked_rules(&self) -> [Vec<Step>; 2] {
         [false, true].map(|is_ipv6| {
             let shape = Shape {
@@ -250,8 +250,8 @@ impl FlowCounter {
                 }));
             }
         }
-        // Remove stored elements only when they expire, not when they are missing from a listing.
-        // The kernel may skip an element if the set grows while it is being listed.
+        // Forget an element only after it has expired. Its absence from a listing proves nothing,
+        // because the kernel may skip elements if the set grows while it is being listed.
         self.elements
             .retain(|_, element| element.expires_at + JITTER > begun);
         self.elements.shrink_to(2 * self.elements.len());

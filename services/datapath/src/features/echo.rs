@@ -1,5 +1,5 @@
-//! Supports pings that the node sends from its pods' addresses. This module finds the next hop for
-//! a ping, builds the packet, and maintains the nftables table that intercepts the replies.
+//! Lets the node send pings that use a pod's address as their source. This module finds the next
+//! hop for a ping, builds the packet, and maintains the nftables table that intercepts the replies.
 
 mod packet;
 mod table;
@@ -86,8 +86,11 @@ impl Hops {
     }
 
     /// Builds the hop to the router `via`, which is directly connected to the interface with index
-    /// `link`. Returns `None` if that interface is missing, is the loopback or was created by
-    /// Berth, or if the node has no address in the router's IP family.
+    /// `link`.
+    ///
+    /// Returns `None` in these cases:
+    /// - The interface is missing, is the loopback, or was created by Berth.
+    /// - The node has no address in the router's IP family.
     pub(crate) fn through(&mut self, link: u32, via: IpAddr) -> Option<Hop> {
         let link = self.kernel.link_at(link).ok()??;
         if link.is_berths() || link.is_loopback {
@@ -109,8 +112,10 @@ impl Hops {
     }
 }
 
-/// Builds the complete IP packet of an echo request with the given ICMP identifier. The packet
-/// lacks the agent's probe token, so conntrack tracks it like any other ping.
+/// Builds the complete IP packet of an echo request with the given ICMP identifier.
+///
+/// The agent's probe pings carry a token that exempts them from conntrack. This packet has no
+/// token, so conntrack tracks it like any other ping.
 pub fn tracked_request(from: IpAddr, to: IpAddr, identifier: u16) -> Vec<u8> {
     let [high, low] = identifier.to_be_bytes();
     packet::request(from, to, 0, [high, low, 0, 0, 0, 0, 0, 0])

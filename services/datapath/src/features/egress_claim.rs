@@ -1,9 +1,9 @@
-//! Routes the packets of egress claims, which give selected pods a fixed source address for
-//! outgoing traffic. Each node owns a block of that address's ports. Replies are forwarded to the
-//! node that owns their port, and outgoing packets leave through the router of the address's
-//! subnet.
+//! Routes the packets of egress claims. An egress claim gives selected pods a fixed source address
+//! for outgoing traffic. Several nodes share that address, and each node owns a block of its ports.
 //!
-//! The source NAT itself is in the nftables table `inet berth`.
+//! A reply is forwarded to the node that owns the reply's destination port. Outgoing packets leave
+//! through the router of the address's subnet. The source NAT itself is in the nftables table
+//! `inet berth`.
 
 mod table;
 
@@ -21,17 +21,18 @@ use crate::model::error::During;
 use crate::pods::plan::{Items, METRIC, rule};
 use crate::{ClusterState, EgressIp, EgressNat, Error, Overlay};
 
-/// The priority of the routing rules that send a marked reply to the node that owns its port.
+/// The priority of the routing rules for replies to an egress address. These rules use the packet
+/// mark to send each reply to the node that owns its destination port.
 const ANSWERS_PRIORITY: u32 = EGRESS_IP_PRIORITIES.start;
-/// The priority of the routing rules that send all other packets for an egress address to
-/// `ADDRESS_TABLE`.
+/// The priority of the routing rules that look up packets for an egress address in `ADDRESS_TABLE`.
+/// They apply to packets that were not already routed to another node.
 const ADDRESS_PRIORITY: u32 = ANSWERS_PRIORITY + 1;
 /// The priority of the routing rules that send marked outgoing packets to the router of the egress
 /// address's subnet.
 const CALLS_PRIORITY: u32 = ANSWERS_PRIORITY + 2;
-/// The number of the routing table that routes each egress address to the tunnel device. The route
-/// is needed because the kernel replies to ARP only for addresses that it routes to another
-/// interface.
+/// The number of the routing table that routes each egress address to the tunnel device. These
+/// routes let the node answer ARP requests for the addresses. The kernel only acts as an ARP proxy
+/// for an address that it routes to another interface.
 ///
 /// Each node's block of ports also has a routing table. Its number is this constant plus the
 /// block's [`table::slot`].
@@ -44,13 +45,13 @@ pub struct EgressRoutes {
     table: ManagedTable,
 }
 
-/// The egress claims, together with the routes and subnets that follow for them from the cluster's
-/// state.
+/// The desired routing for the egress claims (fixed source addresses for outgoing pod traffic). It
+/// is computed from the claims and the cluster's state.
 #[derive(Debug)]
 pub struct Plan<'a> {
     claims: &'a [EgressIp],
-    /// The routes and routing rules that forward replies to the other nodes, according to the block
-    /// of ports that each node owns.
+    /// The routes and routing rules that forward each reply to the node that owns the reply's
+    /// destination port.
     items: Items,
     /// Maps each egress address to the subnet that contains it.
     subnets: BTreeMap<IpAddr, IpNet>,
@@ -160,9 +161,9 @@ pub fn remove() -> Result<(), Error> {
     ManagedTable::remove([table::id()])
 }
 
-/// Deletes the conntrack entries of connections whose source address differs from the one that a
-/// new connection would get. `former` lists the egress addresses that were in use until now. This
-/// call blocks.
+/// Deletes the conntrack entries of connections that use an outdated source address. An address is
+/// outdated if NAT would now give a new connection a different one. `former` lists the egress
+/// addresses that were in use until now. This call blocks.
 pub fn end_outdated_connections(nat: &EgressNat, former: &[IpAddr]) -> Result<(), Error> {
     sweep(|connection| nat.is_outdated(connection, former))
 }
@@ -176,9 +177,11 @@ pub fn sweep(mut visit: impl FnMut(&Translation) -> bool) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the router through which outgoing packets from `subnet` leave the node. Returns `None`
-/// if there is no router or if its address is IPv6 link-local, because replies from such an address
-/// cannot be forwarded to another node.
+/// Returns the router through which outgoing packets from `subnet` leave the node, or `None` if
+/// there is no router.
+///
+/// Also returns `None` if the router has an IPv6 link-local address, because replies from such an
+/// address cannot be forwarded to another node.
 pub fn router(subnet: IpNet) -> Result<Option<Hop>, Error> {
     let kernel = &mut Kernel::open_as(Protocol::Announce)?;
     let named = Tables::read(kernel)?.routers(subnet).into_iter();

@@ -50,8 +50,7 @@ use policy::PolicyMaps;
 /// The subdirectories of `--bpf-dir` in which Berth pins its eBPF objects. Berth does not touch any
 /// other subdirectory.
 const FOLDERS: [&str; 2] = ["forward", "services"];
-/// The number of periodic maintenance rounds (calls to `keep_up`) between two sweeps that remove
-/// stale flows from the eBPF maps.
+/// How often stale flows are removed from the eBPF maps: once in this many calls to `keep_up`.
 const SWEEP_EVERY: u32 = 12;
 
 static OBJECT: &[u8] = aya::include_bytes_aligned!("../../bpf/forward.o");
@@ -64,8 +63,10 @@ pub struct FastPath {
     pods: Mirror<Ipv6Addr, PodValue>,
     policy: PolicyMaps,
     exceptions: Mirror<BlockKey, u32>,
-    /// The configuration that was last written to the eBPF map. If it is `None`, the next write
-    /// increments the generation number, which makes the programs check every flow again.
+    /// The configuration that was last written to the eBPF map.
+    ///
+    /// Setting this to `None` forces the next write. Each write increments a generation number,
+    /// which makes the eBPF programs check every flow again.
     config: Option<Config>,
     /// True if the fast path is currently switched on in the eBPF map `config`.
     is_enabled: bool,
@@ -123,9 +124,10 @@ fn remove_pins(folder: &Path) -> Result<bool, Error> {
     }
 }
 
-/// Runs `attach`, which replaces the eBPF programs of an earlier agent process. Programs from an
-/// earlier release tracked UDP flows themselves, so this function also adds conntrack entries for
-/// those flows.
+/// Runs `attach`, which replaces the eBPF programs of an earlier agent process.
+///
+/// In an earlier release, the programs tracked UDP flows themselves, but the current programs leave
+/// that to conntrack. So this function also adds conntrack entries for those flows.
 pub fn take_over<T>(bpf_dir: &Path, attach: impl FnOnce() -> T) -> T {
     let folder = folder(bpf_dir);
     // Unpin a map that only an earlier release used. The kernel keeps the map for as long as that
@@ -139,8 +141,8 @@ pub fn take_over<T>(bpf_dir: &Path, attach: impl FnOnce() -> T) -> T {
 }
 
 fn load_object(folder: &Path) -> Result<Object, Error> {
-    // Treat a helper as missing only if the probe succeeds and reports that. If the probe itself
-    // fails, continue, because loading the programs will then report the real cause.
+    // Treat an eBPF helper function as missing only if the kernel says so. If the query itself
+    // fails, carry on, because loading the programs will then report the real cause.
     let lacks =
         |helper| is_helper_supported(ProgramType::SchedClassifier, helper).is_ok_and(|has| !has);
     bpf::allow_locked_memory();
@@ -150,8 +152,8 @@ fn load_object(folder: &Path) -> Result<Object, Error> {
         ));
     }
     let has_coarse_clock = !lacks(BpfHelper::BPF_FUNC_ktime_get_coarse_ns);
-    // Check the kernel version, because no probe can detect whether the kernel counts packets that
-    // are redirected to a veth's peer.
+    // Only newer kernels include packets that are redirected to a veth's peer in the interface
+    // statistics. This cannot be probed, so check the kernel version.
     let counts_peer_redirects =
         KernelVersion::current().is_ok_and(|own| own >= KernelVersion::new(6, 7, 0));
     let constants = [
@@ -229,8 +231,8 @@ impl FastPath {
         if self.config != Some(config) {
             let value = config.encode(CONFIG.read(&self.folder)?.generation.wrapping_add(1));
             // Write the configuration first, and only then hand open connections over to conntrack.
-            // If the fast path is being switched off, the cause is too urgent to wait. TCP
-            // retransmits any packets that a policy drops in between.
+            // Whatever causes the fast path to be switched off is too urgent to wait for the
+            // handover. A policy may drop some packets in between, but TCP retransmits them.
             CONFIG.write(&self.folder, value)?;
             if self.is_enabled && !config.is_enabled {
                 self.adoption.wait();
@@ -245,8 +247,8 @@ impl FastPath {
         written.map(drop)
     }
 
-    /// Runs `switch`, which takes the pods with these `veths` off the fast path, and creates
-    /// conntrack entries for those pods' connections.
+    /// Runs `switch`, which takes some pods off the fast path. Also creates conntrack entries for
+    /// the connections of those pods. `veths` holds the interface indexes of the pods' veths.
     fn hand_over<T>(&mut self, veths: &BTreeSet<u32>, switch: impl FnOnce(&mut Self) -> T) -> T {
         if veths.is_empty() {
             return switch(self);
@@ -285,8 +287,10 @@ impl FastPath {
         Ok(has_changed | self.policy.retain(lists)?)
     }
 
-    /// Runs one round of periodic maintenance. It makes the programs check all flows again after
-    /// the next write, because a packet may have read its pod's map entry just before that entry
+    /// Runs one round of periodic maintenance, which now and then removes stale flows.
+    ///
+    /// It also makes the eBPF programs check all flows again after the next write. This covers a
+    /// race: a program may have approved a flow using a pod's map entry just before that entry
     /// changed.
     pub fn keep_up(&mut self) {
         self.config = None;

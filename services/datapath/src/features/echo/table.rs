@@ -16,9 +16,11 @@ pub const ROUTED: &str = "routed";
 /// The priority of the table's chains. It makes them run before conntrack, firewalls and
 /// NetworkPolicies.
 const PRIORITY: i32 = -450;
-/// The position of the token in an echo's payload. The payload also repeats the sequence number
-/// (`SEQUENCE`). The rules read that copy, so that `nft` lists the field as a plain number that
-/// matches the type of the sets.
+/// The position of the agent's random token in the payload of a ping.
+///
+/// The token is followed by a copy of the ICMP sequence number (`SEQUENCE`). The rules read this
+/// copy instead of the ICMP header. That way `nft` lists the field as a plain number, which matches
+/// the key type of the sets.
 const TOKEN: Field = Field::Transport {
     offset: 8,
     bytes: 8,

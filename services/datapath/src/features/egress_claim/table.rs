@@ -1,6 +1,9 @@
-//! Builds the nftables table `inet berth-egress-ip`, which marks the packets of egress claims so
-//! that routing rules can select them. The rules cannot match ports directly, because they cannot
-//! see a port inside an ICMP message. This module does no I/O.
+//! Builds the nftables table `inet berth-egress-ip`. The table marks packets to and from egress
+//! addresses (fixed source addresses for outgoing pod traffic), and routing rules then select the
+//! packets by mark.
+//!
+//! Routing rules could not do this alone, because they cannot see a port inside an ICMP message.
+//! This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,8 +17,9 @@ use crate::pods::eni_marks;
 use crate::pods::netfilter::{POD_LINKS, REPLY, UNTRACKED};
 use crate::{DEVICE, EgressIp};
 
-/// The divisor that turns the first port of a node's port block into a slot number. Every block has
-/// at least this many ports, so two blocks of the same claim never get the same slot.
+/// Each node owns a block of an egress address's ports. Dividing the block's first port by this
+/// constant gives the block's slot number. Every block has at least this many ports, so two blocks
+/// of the same claim never get the same slot.
 const PORTS_PER_SLOT: u32 = 32;
 /// The bits of the packet mark that this table uses. They are the same bits that select an ENI on
 /// cloud nodes. There is no conflict, because a node with an overlay has no ENIs.
@@ -33,14 +37,17 @@ pub fn id() -> TableId {
 }
 
 /// Returns the slot number of a block of ports. The slot determines the block's packet mark and
-/// routing table. It depends only on the ports, so claims can share routing rules, and changing one
-/// block never renumbers another.
+/// routing table.
+///
+/// The number depends only on the ports. So several egress claims can share the same routing rules,
+/// and changing one block never renumbers another.
 pub fn slot(ports: &RangeInclusive<u16>) -> u32 {
     u32::from(*ports.start()) / PORTS_PER_SLOT
 }
 
-/// Returns the slot number that determines the packet mark for a claim's outgoing traffic, given
-/// the claim's index in the list. These slots come after all slots of port blocks.
+/// Returns the slot number for the outgoing traffic of the egress claim at index `place` in the
+/// list of claims. The slot determines the traffic's packet mark. These numbers are higher than any
+/// slot number of a port block.
 pub fn call_slot(place: usize) -> u32 {
     (1 << 16) / PORTS_PER_SLOT + place as u32
 }
@@ -140,8 +147,9 @@ pub fn of(claims: &[EgressIp], routed: &BTreeSet<IpAddr>) -> Table {
                 &[&is_foreign[..], &[Step::Goto(name.clone())]].concat(),
             ));
             add_dispatch(&mut table, claim, &name, is_ipv6);
-            // In the forward hook, clear the mark and accept the packet. Drop unmarked packets for
-            // the egress address, because they match no node's port block or no connection.
+            // In the forward hook, clear the mark and accept the packet. Drop a packet for the
+            // egress address if it has no mark. Such a packet either belongs to no connection, or
+            // has a port that no node owns.
             unmark.push(to_address(&[
                 Field::Mark.has_any(MASK),
                 Step::RemoveMark(MASK),
@@ -179,9 +187,11 @@ pub fn of(claims: &[EgressIp], routed: &BTreeSet<IpAddr>) -> Table {
     table
 }
 
-/// Builds the chain that disables conntrack for all packets to an egress address, except replies to
-/// this node's own port block. Conntrack would classify the other replies as invalid, and
-/// kube-proxy would then drop them.
+/// Builds the chain that disables conntrack for packets to an egress address. Only replies to this
+/// node's own block of ports are still tracked.
+///
+/// The other replies belong to connections on other nodes. Conntrack would classify them as
+/// invalid, and kube-proxy would then drop them.
 fn arrival(claim: &EgressIp, name: &str, is_ipv6: bool) -> Chain {
     let mut rules = Vec::new();
     if let Some(ports) = &claim.own_ports {
@@ -197,8 +207,8 @@ fn arrival(claim: &EgressIp, name: &str, is_ipv6: bool) -> Chain {
     Chain::regular(&format!("{name}_arrival"), rules)
 }
 
-/// Adds the chain `name` to `table`. The chain gives each reply the packet mark of the node that
-/// owns the reply's port.
+/// Adds the chain `name` to `table`. For each reply, the chain finds the node that owns the
+/// destination port, and sets the packet mark that routes the reply to that node.
 fn add_dispatch(table: &mut Table, claim: &EgressIp, name: &str, is_ipv6: bool) {
     let mut by_kind = Vec::new();
     for (number, mut kind) in kinds(is_ipv6).into_iter().enumerate() {

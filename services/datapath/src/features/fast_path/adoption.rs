@@ -1,6 +1,8 @@
-//! Moves TCP connections to the fast path if they were opened before their pod was put on it. Such
-//! a connection is first stored as a candidate. It becomes fast once the eBPF programs have seen
-//! the kernel's network stack forward a packet unchanged in each direction.
+//! Moves existing TCP connections to the fast path when their pod starts to use it.
+//!
+//! Such a connection is first stored as a candidate. The eBPF programs then watch how the kernel's
+//! network stack forwards its packets. Once a packet has passed unchanged in each direction, the
+//! connection moves to the fast path.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -16,8 +18,8 @@ use crate::kernel::bpf::mapped;
 use crate::kernel::conntrack::{Conntrack, Tuple};
 use crate::model::error::{During, Error};
 
-/// The number of later maintenance rounds in which a pod's connections are scanned again. A
-/// connection may still have been in its handshake during the first scan.
+/// How many more times a pod's connections are scanned after the first scan, once per maintenance
+/// round. The first scan misses connections that are still in their TCP handshake.
 const ROUNDS: u8 = 2;
 
 /// Tracks the pods whose existing TCP connections still have to be moved to the fast path.

@@ -94,9 +94,9 @@ impl FastPath {
                 .add(&entries)
                 .and(self.exceptions.retain(&entries))
         };
-        // Hand over the flows of removed exceptions as well as added ones. Flows under a removed
-        // exception are still pending in the eBPF map, and those entries would keep them from
-        // moving to the fast path.
+        // Hand the affected flows over to conntrack, whether their exception was added or removed.
+        // A flow that matched a removed exception still has a `PENDING` entry in the eBPF map. That
+        // entry would keep the flow from moving to the fast path.
         handover::around(
             &self.folder,
             |key, _| changed.iter().any(|one| one.covers(key)),

@@ -97,8 +97,9 @@ impl FlowValue {
         }
     }
 
-    /// Returns true if this connection is a candidate for the fast path, and the kernel's network
-    /// stack has forwarded a packet unchanged in each direction.
+    /// Returns true if this connection is ready to move to the fast path. It must be a candidate,
+    /// and the kernel's network stack must have forwarded one of its packets unchanged in each
+    /// direction.
     pub fn has_passed(&self) -> bool {
         self.state == CANDIDATE && self.progress & PASSED_BOTH_WAYS == PASSED_BOTH_WAYS
     }
@@ -121,9 +122,10 @@ pub fn now_seconds() -> u32 {
     clock_gettime(ClockId::Monotonic).tv_sec as u32
 }
 
-/// Returns the flows that match `is_wanted` from the eBPF maps `recent` and `connections`. `recent`
-/// is read first, so that a connection that moves from it to `connections` during the read is not
-/// missed.
+/// Returns the flows that match `is_wanted` from the eBPF maps `recent` and `connections`.
+///
+/// A connection can move from `recent` to `connections` at any time. Reading `recent` first ensures
+/// that such a connection is not missed.
 pub fn all(
     folder: &Path,
     is_wanted: impl Fn(&FlowKey, &FlowValue) -> bool,

@@ -1,5 +1,6 @@
-//! Checks that other programs' netfilter rules would accept the fast path's packets unchanged,
-//! because those packets bypass netfilter. Reports the traffic for which this cannot be proved.
+//! Packets on the eBPF fast path bypass netfilter. This module checks that doing so is safe: other
+//! programs' netfilter rules must accept those packets unchanged. It reports the traffic for which
+//! this cannot be proved.
 
 mod proof;
 
@@ -16,8 +17,9 @@ use crate::kernel::nftables::Family;
 use crate::{Host, Pace};
 
 const FILTER_TABLES: [&str; 4] = ["raw", "mangle", "filter", "security"];
-/// How many times in a row reading the netfilter rules may fail while the last successful result
-/// stays in use. After that, the affected traffic leaves the fast path.
+/// If the netfilter rules cannot be read, the result of the last successful check stays in use.
+/// This is the limit on such failures in a row. Beyond it, the affected traffic leaves the fast
+/// path.
 const FAILURES_MAX: u32 = 3;
 
 /// Describes the traffic that bypasses netfilter on the fast path.
@@ -48,8 +50,8 @@ struct LastProof {
 }
 
 impl Prover {
-    /// Reads the node's netfilter rules, and returns the part of `bypass` that they may affect.
-    /// Also makes the host's monitor watch the relevant chains for changes. This call blocks.
+    /// Reads the node's netfilter rules, and returns the traffic in `bypass` that those rules might
+    /// drop or change. Also starts watching the relevant chains for changes. This call blocks.
     pub fn unproven(&mut self, host: &Host, bypass: &Bypass) -> Unproven {
         if bypass.groups.is_empty() {
             return Unproven::default();
@@ -105,8 +107,10 @@ impl Prover {
         Ok(unproven)
     }
 
-    /// Checks whether the node's NAT chains may translate the tunnel's VXLAN packets. Pod traffic
-    /// needs no such check, because a flow's first packet passes through NAT and shows the result.
+    /// Checks whether the node's NAT chains may translate the tunnel's VXLAN packets.
+    ///
+    /// Pod traffic needs no such check. The first packet of each flow passes through the NAT
+    /// chains, so the eBPF programs see whether the flow is translated.
     ///
     /// NAT chains have a rule for each Service and change constantly, so they are polled instead of
     /// watched.
