@@ -1,9 +1,12 @@
 //! Admits or refuses ADDs, DELs and administrators' commands, forwards the admitted ones, and waits
 //! for their results.
 //!
-//! A call is refused before any work starts if this replica is not the leader, the deadline is too
-//! short, the disk is nearly full, too many changes are waiting to be written to the history, or
-//! too many calls are in flight.
+//! A call may be refused before any work starts, for these reasons:
+//! - This replica is not the leader.
+//! - The call's deadline is too short.
+//! - The disk is nearly full.
+//! - Too many changes are waiting to be written to the history.
+//! - Too many calls are in flight.
 
 mod clearance;
 mod defined_vswitch;
@@ -44,8 +47,9 @@ use berthd_replica::request::{
 use limits::{Admitted, Effort};
 use std::sync::Arc;
 
-/// The entry point for ADDs, DELs and commands on the leader. It checks the load limits, and frees
-/// a requested address for the caller where that is safe.
+/// The leader's entry point for ADDs, DELs and administrators' commands. It checks the load limits.
+/// If a caller asks for a specific address that is not free, the gate frees that address when this
+/// is safe.
 pub struct AdmissionGate {
     pub(crate) reads: Reads,
     pub(crate) dispatcher: Dispatcher,
@@ -90,9 +94,9 @@ impl AdmissionGate {
                 Box::pin(self.allocate_requested(&request)).await
             }
             None => match self.allocate_once(Arc::clone(&request)).await {
-                // The first attempt needs more preparation: either the address requested by the
-                // pod's annotation or an IPAMClaim's status is taken, or the pod's claim must be
-                // created first.
+                // The first attempt failed for a reason that may be fixable. Either the pod asks
+                // for an address that is taken (in its annotation or in an IPAMClaim's status), or
+                // the pod's claim does not exist yet.
                 Err(failure) if failure.taken().is_some() || failure.needed_claim().is_some() => {
                     Box::pin(self.allocate_requested(&request)).await
                 }
@@ -210,9 +214,10 @@ impl AdmissionGate {
         Ok(answer)
     }
 
-    /// Checks with a quorum that this replica is still the leader. A "nothing to release" reply
-    /// does not go through the raft log, so without this check a deposed leader could give that
-    /// reply based on an outdated ledger.
+    /// Checks with a quorum that this replica is still the leader.
+    ///
+    /// A "nothing to release" reply does not go through the raft log. Without this check, a replica
+    /// that has lost its leadership could give that reply from outdated data.
     async fn confirm_leadership(&self) -> Result<(), Failure> {
         self.reads.read(|_| ()).await
     }
@@ -230,11 +235,12 @@ impl AdmissionGate {
             // Admit membership changes at the same priority as DELs, so that they still work when
             // the disk is full.
             Command::RegisterMember(_) | Command::RemoveMember(_) => Effort::Release,
-            // Also admit new sessions on a full disk, because a node without a session may have to
-            // stop using its static addresses.
+            // Admit new agent sessions even when the disk is full. A node without a session may
+            // have to stop using its static addresses.
             Command::OpenSession(_) => Effort::Release,
-            // Also admit commands about addresses that are lent to agents. The ledger must record
-            // the pods that already use such addresses, and get back the unused ones.
+            // Admit these commands even when the disk is full. They concern addresses lent to
+            // agents, which assign them to pods on their own. The ledger must be able to record
+            // those pods, and to take back the unused addresses.
             Command::Lend(_) | Command::BindLent(_) => Effort::Release,
             // Also admit certificate changes, because revoking a stolen certificate cannot wait for
             // free disk space.

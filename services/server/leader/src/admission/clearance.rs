@@ -1,9 +1,12 @@
-//! Frees the specific addresses that a command asks for, before the command is proposed. Addresses
-//! lent to an agent are recalled. Warm (pre-allocated) addresses are reclaimed, and so are
-//! addresses that the requester itself released and that are still in their cooling period.
+//! Frees the specific addresses that a command asks for, before the command is proposed. There are
+//! three cases:
+//! - If an address is lent to an agent, the agent is asked to return it.
+//! - If a node has pre-allocated an address (it is "warm"), the address is taken from that node.
+//! - If the requester itself released an address recently, the delay before reuse (the cooling
+//!   period) is cut short.
 //!
-//! The command is first tried on a copy of the ledger, so that a command that would be refused
-//! anyway takes no address from any node.
+//! The command is first tried on a copy of the ledger. This way, no node loses an address for a
+//! command that would be refused anyway.
 
 use super::{AdmissionGate, Requester, return_of};
 use berth_domain::Ledger;
@@ -20,13 +23,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// The conditions that a command must wait for before the addresses it asks for can be reclaimed.
+/// Lists what a command must wait for before the addresses that it asks for can be reclaimed.
 #[derive(Debug, Default)]
 pub struct Clearance {
     /// The addresses that are lent to agents, which must return them first.
     lent: Vec<IpAddr>,
-    /// How long to wait until the sandboxes that last used the addresses can no longer have their
-    /// network interfaces.
+    /// How long to wait to be sure that the addresses' previous sandboxes have lost their network
+    /// interfaces.
     settle_ms: u64,
 }
 
@@ -59,8 +62,9 @@ impl Clearance {
             node,
             addresses: vec![address],
         };
-        // Try the reclaim on the copy. The ledger refuses it for a warm (pre-allocated) address on
-        // an ENI, because a claim takes such an address over on that ENI.
+        // Try the reclaim on the copy of the ledger. It is refused if the address is pre-allocated
+        // on an ENI. Such an address needs no reclaim, because a claim can take it over while it
+        // stays on the ENI.
         let answer = try_on(
             copy,
             step_of(cause, Command::Reclaim(reclaim.clone())),
@@ -116,8 +120,8 @@ impl AdmissionGate {
             reclaims.push(step);
         }
         let cleared = copy.revision();
-        // If the command creates no new revision in the copy, it is either refused or a retry of an
-        // earlier request. Return that result without reclaiming anything.
+        // If the command changed nothing in the copy of the ledger, it was either refused or is a
+        // retry of an earlier request. Return that result without reclaiming anything.
         if let Some(answer) =
             try_on(&mut copy, proposal.clone(), 0).filter(|answer| answer.revision == cleared)
         {
@@ -130,9 +134,11 @@ impl AdmissionGate {
             .await
     }
 
-    /// Returns the commands that free those `addresses` which sit on a detached ENI and are blocked
-    /// because their claim was lost with the servers' data. A command that asks for such an address
-    /// is re-creating the lost claim.
+    /// Returns the commands that unblock addresses whose claim was lost with the servers' data.
+    ///
+    /// After such a loss, an address can still be assigned to a detached ENI although the ledger
+    /// has no claim for it. Berth blocks these addresses. If one of them is in `addresses`, the
+    /// caller is re-creating the lost claim and may have the address.
     async fn unknown_among(&self, ledger: &Ledger, addresses: &[IpAddr]) -> Vec<NoteForeign> {
         if !addresses.iter().any(|at| may_be_unknown(ledger, *at)) {
             return Vec::new();
@@ -153,9 +159,11 @@ impl AdmissionGate {
         addresses.iter().filter_map(free).collect()
     }
 
-    /// Returns a copy of the ledger if any of the addresses may have to be reclaimed first: it is
-    /// warm (pre-allocated), in its cooling period, or possibly blocked because its claim was lost.
-    /// Returns `None` otherwise.
+    /// Returns a copy of the ledger if any of the addresses may have to be reclaimed first, and
+    /// `None` otherwise. That is the case for an address that:
+    /// - a node has pre-allocated,
+    /// - was released too recently to be reused, or
+    /// - may be blocked because its claim was lost with the servers' data.
     async fn copy_if_in_the_way(
         &self,
         addresses: Vec<IpAddr>,

@@ -1,5 +1,5 @@
-//! Creates a vSwitch for the subnet in a network's CNI configuration (its `Definition`), and
-//! enlarges the vSwitch when that subnet grows.
+//! Creates a vSwitch for the subnet in a network's CNI configuration (the `Definition`). Also
+//! enlarges the vSwitch when the configured subnet grows.
 
 use super::AdmissionGate;
 use berth_domain::Ledger;
@@ -138,8 +138,8 @@ fn grown(row: &VSwitch, definition: &Definition) -> Option<SetVSwitch> {
             .unwrap_or(its.cidr);
         Subnet { cidr, ..its }
     };
-    // Keep the old network and broadcast addresses excluded, because running pods still treat them
-    // as such.
+    // Keep the old subnet's network and broadcast addresses excluded. Running pods still have the
+    // old prefix length, so they could not reach a pod at those addresses.
     let ends = row.subnets().flat_map(|its| its.excluded_by_rule(row.kind));
     (definition.may_grow(row) && !definition.is_within(row)).then(|| SetVSwitch {
         name: row.name.clone(),
@@ -154,8 +154,9 @@ fn grown(row: &VSwitch, definition: &Definition) -> Option<SetVSwitch> {
 }
 
 /// Returns the command that creates a vSwitch for the subnets in a CNI configuration, or `None` if
-/// it has no subnets. The vSwitch has no zone, so every node can use it, and no other network uses
-/// it as a fallback.
+/// the configuration has no subnets.
+///
+/// The vSwitch has no zone, so every node can use it. Other networks do not use it as a fallback.
 fn new_vswitch(
     ledger: &Ledger,
     network: &NetworkName,

@@ -1,6 +1,8 @@
 //! Handles ADDs for networks whose CNI configuration defines subnets or ranges (a `Definition`).
-//! Creates their vSwitches, and tries to free addresses when their ranges are full. Also caches the
-//! definitions, so that the `mismatches` diagnostic can compare them with the running pods.
+//! Creates the vSwitches of such networks, and tries to free addresses when their ranges are full.
+//!
+//! Also caches the definitions, so that the `mismatches` diagnostic can compare them with the
+//! running pods.
 
 use super::AdmissionGate;
 use berth_domain::Ledger;
@@ -20,8 +22,9 @@ use tokio::time::Instant;
 /// The maximum number of cached network definitions. It keeps a client from exhausting memory by
 /// inventing network names.
 const DEFINITIONS_MAX: usize = 4_096;
-/// How often an ADD is retried after an attempt to fix its failure. Several retries may be needed,
-/// because other pods can take the warm (pre-allocated) addresses that were freed for this one.
+/// The maximum number of times that an ADD is retried after we try to fix the cause of its failure.
+/// One retry may not be enough, because another pod can take the address that we freed for this
+/// pod.
 const REMEDIES_MAX: usize = 4;
 
 /// The key of a cached network definition. It includes the namespace, because networks in two
@@ -35,8 +38,8 @@ pub struct Definitions(Mutex<BTreeMap<Place, Arc<Definition>>>);
 enum Remedy {
     None,
     TryAgain,
-    /// Retry without the configured ranges. The network already has pods outside them, from a Berth
-    /// version that ignored the ranges.
+    /// Retry the ADD, ignoring the network's configured ranges. An older Berth version ignored them
+    /// too, so the network already has pods outside these ranges.
     DropLimits,
 }
 
@@ -154,24 +157,28 @@ impl AdmissionGate {
         }
         self.recall_addresses(warm.clone()).await?;
         for address in warm {
-            // Free the warm address, so that the retried ADD can get it. Nodes will not
-            // pre-allocate it again right away, because they prefer addresses that were never used.
+            // Take the pre-allocated address from its node, so that the retried ADD can get it. No
+            // node will pre-allocate it again right away, because nodes prefer addresses that were
+            // never used.
             drop(self.take_back(address, end).await);
         }
         Ok(Remedy::TryAgain)
     }
 
-    /// Returns an error message if this network overlaps another one that has running pods and a
-    /// different `network_name`. The Whereabouts IPAM plugin gives such networks separate address
-    /// spaces, but Berth assigns each address only once.
+    /// Returns an error message if this network asks for a separate address space that Berth cannot
+    /// provide.
+    ///
+    /// That happens if its ranges overlap those of another network which has running pods and a
+    /// different `network_name`. The Whereabouts IPAM plugin would let both networks use the same
+    /// addresses, but Berth assigns each address only once.
     async fn other_address_space(
         &self,
         request: &Allocate,
         definition: &Definition,
     ) -> Result<Option<String>, Failure> {
-        // A network of the same name in another namespace counts as a conflict only on this
-        // network's first ADD. Later, that cache entry may just be an older version of the same
-        // configuration.
+        // The cache may hold a network with the same name in another namespace. Count that as a
+        // conflict only on our network's first ADD. Later, the cached entry may just be an older
+        // version of the same configuration.
         let is_new = !self.definitions.known().contains_key(&place(request));
         let is_rival = |(place, other): &(&Place, &Arc<Definition>)| {
             (is_new || place.1 != request.key.network)
@@ -201,8 +208,8 @@ impl AdmissionGate {
     }
 
     /// Returns an error message if a pod or claim already has the gateway address from the CNI
-    /// configuration. That can happen if the vSwitch does not exclude the address, and it was
-    /// assigned before the configuration named it as the gateway.
+    /// configuration. This can happen if the vSwitch does not exclude the address, and Berth
+    /// assigned it before it was configured as the gateway.
     async fn gateway_in_use(
         &self,
         request: &Allocate,
@@ -236,8 +243,9 @@ impl AdmissionGate {
     }
 }
 
-/// Returns true if the network has pods with dynamic addresses outside its configured ranges,
-/// assigned by a Berth version that ignored those ranges.
+/// Returns true if the network has pods whose dynamic addresses lie outside its configured ranges.
+/// Only addresses assigned by an older Berth version count, because that version ignored the
+/// ranges.
 fn has_outgrown(ledger: &Ledger, (cluster, network, _): &Place, definition: &Definition) -> bool {
     let is_outside = |row: &Arc<Allocation>| {
         (&row.key.cluster, &row.key.network) == (cluster, network)
@@ -250,8 +258,8 @@ fn has_outgrown(ledger: &Ledger, (cluster, network, _): &Place, definition: &Def
         && ledger.allocations_unordered().any(is_outside)
 }
 
-/// Returns up to one address per IP family that lies in the network's ranges and that some node has
-/// pre-allocated (warm). Prefers addresses that are not lent to an agent.
+/// Finds addresses in the network's ranges that nodes have pre-allocated but not given to a pod.
+/// Returns at most one per IP family, and prefers addresses that are not lent to an agent.
 fn warm_addresses(ledger: &Ledger, definition: &Definition) -> Vec<IpAddr> {
     let vswitch = definition.vswitch(ledger.vswitches());
     let vswitch = vswitch

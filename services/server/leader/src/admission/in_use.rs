@@ -7,9 +7,10 @@ use berth_domain::outcome::Refusal;
 use berthd_replica::request::Allocate;
 use std::net::IpAddr;
 
-/// Returns the refusal that describes who uses `address`, or `None` if it is free. A user in
-/// another namespace is not named, unless the request has no namespace and therefore does not come
-/// from a tenant.
+/// Returns a refusal that says which pod or claim uses `address`, or `None` if the address is free.
+///
+/// A pod or claim in another namespace than the request's is not named. A request without a
+/// namespace does not come from a tenant, so it always gets the name.
 pub fn in_use(ledger: &Ledger, address: IpAddr, request: &Allocate) -> Option<Refusal> {
     let mut refusal = ledger.in_use(address)?;
     let pod = ledger.holder(address);

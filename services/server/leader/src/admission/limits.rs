@@ -9,9 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The shortest deadline accepted for an ADD. Half of the deadline is set aside for returning the
 /// reply, so a shorter one leaves too little time for the work.
 pub(crate) const DEADLINE_MS_MIN: u64 = 1_000;
-/// The maximum number of requests in flight at which ADDs are still admitted: about one second of
-/// work at full speed. DELs are admitted up to twice this number, so that ADDs can never block
-/// them.
+/// New ADDs are refused once this many requests are in flight. That is about one second of work at
+/// full speed. DELs are admitted up to twice this number, so that ADDs can never block them.
 pub(crate) const REQUESTS_MAX: usize = 16_384;
 /// How long a caller should wait before it retries a request that was refused because the server
 /// was busy.

@@ -1,9 +1,11 @@
-//! Creates a claim that must exist before an ADD can succeed. This is needed when the release
-//! policy has deleted the claim of a slot (one numbered claim of a claim template), and when a pod
-//! on a node with ENIs requests a specific address.
+//! Creates a claim (a reservation of static addresses) that must exist before an ADD can succeed.
+//! There are two cases:
+//! - The pod uses one of a claim template's numbered claims (a slot), and the release policy has
+//!   deleted that claim.
+//! - The pod requests a specific address on a node with ENIs.
 //!
-//! The node's actor cannot choose the claim's addresses itself, because it does not know those of
-//! other nodes.
+//! The node's actor cannot choose the claim's addresses itself, because it does not know which
+//! addresses other nodes use.
 
 use super::{AdmissionGate, Requester};
 use berth_domain::Ledger;
@@ -19,8 +21,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 impl AdmissionGate {
-    /// Creates the claim that an ADD needs. Returns `Ok` if the ADD should be retried, which
-    /// includes the case that a concurrent request has created the claim first.
+    /// Creates the claim that an ADD needs. `Ok` means that the caller should retry the ADD. It is
+    /// also returned if a concurrent request created the claim first.
     pub(super) async fn create_missing(
         &self,
         claim: &CreateClaim,
@@ -56,8 +58,9 @@ impl AdmissionGate {
         let proposal = request::proposal(&add.principal, add.trace_id, None, command);
         match self.propose_cleared(proposal, timeout_ms).await?.result {
             Ok(_) => Ok(()),
-            // The requested address is taken. Report `Taken`, so that the caller either reclaims
-            // the address or builds an error that names no other tenant.
+            // The requested address is taken. Return `Taken`, so that the caller tries to reclaim
+            // the address. If that fails, the caller builds an error message that does not name
+            // other tenants.
             Err(Refusal::AddressInUse { address, .. }) if claim.addresses.contains(&address) => {
                 Err(Refusal::Taken { address }.into())
             }
@@ -90,8 +93,8 @@ impl AdmissionGate {
     }
 }
 
-/// Completes a claim on a dual-stack vSwitch by adding a free address of the IP family for which
-/// the pod requested none.
+/// Completes a claim on a dual-stack vSwitch. If the pod requested only an IPv4 address, adds a
+/// free IPv6 address, and vice versa.
 fn with_other_family(ledger: &Ledger, claim: CreateClaim) -> Result<CreateClaim, Refusal> {
     let Some(vswitch) = ledger.vswitch(claim.vswitch) else {
         return Ok(claim);
@@ -113,9 +116,11 @@ fn with_other_family(ledger: &Ledger, claim: CreateClaim) -> Result<CreateClaim,
     Ok(CreateClaim { addresses, ..claim })
 }
 
-/// Chooses free addresses from the template's list for slot `number`, and returns the command that
-/// creates its claim. Prefers the address at the slot's position in the list, which the slot most
-/// likely had before.
+/// Returns the command that creates claim `number` of a claim template, with free addresses from
+/// the template's list.
+///
+/// Prefers the address at index `number` in the list, because this claim most likely had that
+/// address before.
 fn choose(
     ledger: &Ledger,
     template: &ClaimTemplate,
@@ -147,8 +152,8 @@ fn choose(
     }))
 }
 
-/// Returns the error for a slot whose claim template has no free address left. The message appears
-/// in the pod's events, so it must not name other tenants.
+/// Returns the error for a claim that cannot be re-created because its claim template has no free
+/// address left. The message appears in the pod's events, so it must not name other tenants.
 fn exhausted(slot: &ClaimIdentity) -> Failure {
     Failure::Refused(Refusal::Invalid {
         field: "claim",

@@ -1,6 +1,8 @@
-//! Refuses new sandboxes on a drained node that is waiting to move into another pool. A node can
-//! only move once it is empty, which would otherwise never happen, because a DaemonSet replaces its
-//! pod immediately. A node that has not been drained accepts pods as usual.
+//! Refuses new sandboxes on a drained node that is waiting to move into another pool. A node that
+//! has not been drained accepts pods as usual.
+//!
+//! A node can only move once it has no pods. Without this refusal it would never be empty, because
+//! a DaemonSet replaces its pod immediately.
 
 use super::AdmissionGate;
 use berth_domain::Ledger;
@@ -17,8 +19,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 /// to 1,024 bytes.
 const NAMED_MAX: usize = 8;
 
-/// The nodes whose Kubernetes labels now name a different zone or pool than the ledger, as of the
-/// leader's last check.
+/// The nodes whose zone or pool in their Kubernetes labels differs from the one recorded in the
+/// ledger, as of the leader's last check.
 #[derive(Default)]
 pub(crate) struct Moves(RwLock<BTreeMap<NodeName, Move>>);
 

@@ -1,9 +1,12 @@
 //! Lets a re-created pod, claim or claim template get its previous address back without waiting for
-//! the cooling period (the delay before a released address is reused).
+//! the cooling period. The cooling period is the delay before a released address is reused.
 //!
-//! Cooling keeps traffic meant for one pod from reaching another, so the same pod need not wait for
-//! it. The pod only waits for proof that its old sandbox is gone, as the next pod of a claim does.
-//! The ledger does not store who last used a cooling address, so that is looked up in the history.
+//! Cooling keeps traffic meant for one pod from reaching another, so it is unnecessary when the
+//! same pod returns. That pod only waits for proof that its old sandbox is gone. The same rule
+//! applies when a claim passes from one pod to the next.
+//!
+//! The ledger does not store who last used a cooling address, so this module looks that up in the
+//! history.
 
 use super::AdmissionGate;
 use crate::dispatch::TakenBack;
@@ -55,8 +58,9 @@ impl Requester {
                         && row.pod.namespace == name.namespace
                         && name.pod() == Some(&row.pod.name)
                 });
-                // A claim that was created for an address in a pod's annotation may be replaced by
-                // a named claim in the same namespace, which the pod will use from now on.
+                // The previous claim may have been created for an address in a pod's annotation.
+                // Let a named claim in the same namespace take over that address, because the pod
+                // will use the named claim from now on.
                 let is_its_heir = claim.is_some_and(|last| {
                     matches!(&last.identity, ClaimIdentity::Key(key) if key.address().is_some())
                         && matches!(name.identity, ClaimIdentity::Key(_))
@@ -71,8 +75,9 @@ impl Requester {
 }
 
 impl AdmissionGate {
-    /// Returns the addresses in `ranges` that are in their cooling period and were last used by
-    /// `requester`. The requester may have these again without waiting for that period to end.
+    /// Returns the addresses in `ranges` that `requester` released recently and that are still in
+    /// their cooling period (the delay before reuse). The requester may get them back before that
+    /// period ends.
     pub async fn own_cooling(
         &self,
         requester: &Requester,
@@ -106,9 +111,13 @@ impl AdmissionGate {
         Ok(own)
     }
 
-    /// Reclaims a recently released address for the pod that last used it, skipping the rest of the
-    /// cooling period. Returns `None` if another pod used it last, if the old sandbox may still be
-    /// running, or if the necessary wait would go past `end`.
+    /// Gives a recently released address back to the pod that last used it, without the usual delay
+    /// before reuse.
+    ///
+    /// Returns `None` if:
+    /// - another pod used the address last,
+    /// - the pod's old sandbox may still be running, or
+    /// - waiting for the old sandbox's interface to disappear would take until after `end`.
     pub(super) async fn take_own(
         &self,
         address: IpAddr,
@@ -208,8 +217,9 @@ impl AdmissionGate {
             }),
             _ => None,
         });
-        // Detect a shortened cooling period. A full node with one ENI per pod shortens the period
-        // to the time that the old interface may still exist, so none of it can be skipped.
+        // Detect a shortened cooling period (the delay before an address is reused). A full node
+        // with one ENI per pod shortens this delay to the time for which the old interface may
+        // still exist. No part of that shorter delay may be skipped.
         let is_short = end.changes.iter().any(|change| {
             matches!(change, Change::Address { after: Some(AddressState::Cooling { until_ms, eni: Some(_), .. }), .. }
                 if *until_ms <= end.ledger_time_ms + SETTLE_MS)
@@ -292,8 +302,9 @@ impl AdmissionGate {
     }
 }
 
-/// Returns the allocation that has `address` if it belongs to an older sandbox of the requesting
-/// pod, on the same node and interface, and has no claim.
+/// Returns the allocation that holds `address` if the request replaces it. For that, the allocation
+/// must belong to an older sandbox of the same pod, on the same node and interface. It must also
+/// have no claim.
 fn superseded(ledger: &Ledger, address: IpAddr, request: &Allocate) -> Option<Arc<Allocation>> {
     let holder = ledger
         .holder(address)

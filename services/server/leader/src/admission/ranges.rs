@@ -17,8 +17,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The minimum time before the same ranges are stored again. Without it, two networks of the same
-/// name that overwrite each other's ranges would cause a write on every ADD.
+/// The minimum time before the same ranges are stored again. Two networks with the same name can
+/// overwrite each other's ranges. Without this delay, they would cause a write on every ADD.
 const REWRITE_AFTER: Duration = Duration::from_secs(60);
 
 type Writer = (VSwitchId, NetworkName, Namespace, NodeName);

@@ -15,9 +15,11 @@ use std::net::IpAddr;
 const HINT: &str = "agents return these unused addresses within 15 s, so try again then";
 
 impl AdmissionGate {
-    /// Prepares the removal of a node that has no pods, by asking its agent to return all addresses
-    /// lent to it. Fails until the agent has done so. If the agent has no open session, this
-    /// succeeds and leaves the decision to the ledger.
+    /// Prepares to remove a node that has no pods. Asks the node's agent to return the addresses
+    /// that were lent to it for new pods, and fails until it has done so.
+    ///
+    /// An agent without an open session cannot be asked. The call then succeeds, and the ledger
+    /// decides whether the node can be removed.
     pub async fn recall_from_node(&self, node: NodeId) -> Result<(), Failure> {
         let look = move |ledger: &Ledger| {
             let name = ledger.node(node)?.name.clone();
@@ -32,9 +34,11 @@ impl AdmissionGate {
         self.recall(found)
     }
 
-    /// Prepares the removal of addresses from a vSwitch; `goes` selects these addresses. If some
-    /// are lent to agents and none belongs to a pod or claim, asks the agents to return them, and
-    /// fails until they have.
+    /// Prepares to remove addresses from a vSwitch. `goes` returns true for each address to be
+    /// removed.
+    ///
+    /// If some of them are lent to agents, asks the agents to return them, and fails until they
+    /// have. Does nothing if a pod or claim has one of the addresses.
     pub async fn recall_from_vswitch(
         &self,
         vswitch: VSwitchId,
@@ -55,9 +59,11 @@ impl AdmissionGate {
         self.recall(found)
     }
 
-    /// Asks agents to return those `addresses` that are lent to them, and fails until they have.
-    /// Addresses whose agent has no open session are skipped, which leaves the decision to the
-    /// ledger.
+    /// Asks agents to return any of the `addresses` that are lent to them, and fails until they
+    /// have.
+    ///
+    /// An agent without an open session cannot be asked, so its addresses are skipped. The ledger
+    /// then decides whether the caller's change is allowed.
     pub async fn recall_addresses(&self, mut addresses: Vec<IpAddr>) -> Result<(), Failure> {
         let look = move |ledger: &Ledger| {
             addresses.retain(|at| return_of(ledger, *at).is_some());

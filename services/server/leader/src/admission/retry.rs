@@ -1,10 +1,10 @@
-//! Recognises retries of an administrator's request, even if the server chose the addresses or the
-//! first attempt deleted the object.
+//! Recognises retries of an administrator's request.
 //!
 //! The ledger recognises a retry by its request ID and the digest of its command. Two cases need
-//! extra handling. A claim's addresses are chosen anew on each attempt, so a retry must reuse those
-//! of the first attempt. And the retry of a deletion no longer finds the object that the first
-//! attempt deleted.
+//! extra handling:
+//! - If the server chooses a claim's addresses, it could choose different ones on each attempt. A
+//!   retry must therefore reuse the addresses of the first attempt.
+//! - The retry of a deletion no longer finds the object, because the first attempt deleted it.
 
 use super::AdmissionGate;
 use berth_domain::command::{Command, Proposal};
@@ -13,9 +13,11 @@ use berth_domain::outcome::{Answer, Outcome, Refusal};
 use berthd_replica::failure::Failure;
 
 impl AdmissionGate {
-    /// Proposes a command that may be a retry. If a retried `CreateClaim` is refused because its
-    /// first attempt was committed in the meantime, proposes it again with the addresses of that
-    /// attempt.
+    /// Proposes a command that may be a retry.
+    ///
+    /// The first attempt of a `CreateClaim` can be committed while its retry is in progress. The
+    /// ledger then refuses the retry, because it has the same request ID but other addresses. In
+    /// that case, proposes it again with the addresses of the first attempt.
     pub(super) async fn propose_repeatable(
         &self,
         proposal: Proposal,

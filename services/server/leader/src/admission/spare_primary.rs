@@ -1,5 +1,6 @@
-//! Frees unused addresses on ENIs when nothing else blocks a command. These are warm
-//! (pre-allocated) addresses, and the unused primary addresses of detached ENIs.
+//! Frees unused addresses on ENIs when they are the only reason why a command is refused. An unused
+//! address is either pre-allocated for future pods (warm), or the primary address of a detached
+//! ENI.
 
 use super::{AdmissionGate, clearance};
 use berth_domain::Ledger;
@@ -79,9 +80,10 @@ fn wanted(ledger: &Ledger, command: &Command) -> Option<Vec<AddressRange>> {
     })
 }
 
-/// Describes, for an error message, the ENI that has unused addresses in these ranges. Returns
-/// `None` if there is none, or if an address in the ranges is really in use. The command would then
-/// be refused anyway, so nothing should be freed for it.
+/// Describes the ENI that has unused addresses in these ranges, for an error message.
+///
+/// Returns `None` if there is no such ENI. Also returns `None` if any address in the ranges is in
+/// use, because freeing the unused ones would not make the command succeed.
 fn spare_holder(ledger: &Ledger, ranges: &[AddressRange]) -> Option<&'static str> {
     let is_wanted = |at: IpAddr| ranges.iter().any(|range| range.contains(at));
     let mut holder = None;

@@ -76,8 +76,9 @@ impl AdmissionGate {
         }
     }
 
-    /// Proposes an administrator's command. If it asks for specific addresses, as a new claim or an
-    /// import can, reclaims them where possible, as is done for an ADD.
+    /// Proposes an administrator's command. Some commands ask for specific addresses, for example a
+    /// new claim or an import. If those addresses are not free, tries to reclaim them first, as an
+    /// ADD does.
     pub(super) async fn propose_requested(
         &self,
         proposal: Proposal,
@@ -102,8 +103,8 @@ impl AdmissionGate {
                 _ => return Ok(answer),
             };
             let taken = match &proposal.command {
-                // A node has pre-allocated the address since it was checked. Try again, which
-                // reclaims it.
+                // A node pre-allocated the address after we checked it. The next attempt will take
+                // it back from that node.
                 _ if state == Phase::Idle.name() => continue,
                 Command::CreateClaim(claim) if self.auditor.state().is_running => {
                     self.auditor

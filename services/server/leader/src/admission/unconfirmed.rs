@@ -1,5 +1,5 @@
-//! Delays the reuse of an address that an administrator releases by force, as long as the node's
-//! agent still lets the old pod use it.
+//! Delays the reuse of an address that an administrator releases by force. The old pod can keep
+//! using the address until its node's agent blocks it, so no other pod may get it before then.
 
 use super::AdmissionGate;
 use berth_domain::Ledger;
@@ -11,9 +11,12 @@ use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
 impl AdmissionGate {
-    /// Prepares a command that releases static addresses by force. Keeps the addresses from other
-    /// pods until their agents confirm that they are blocked, or until the agents' fencing timers
-    /// expire. Returns the generations of the affected allocations.
+    /// Prepares a command that releases static addresses by force, while their old pods may still
+    /// be running.
+    ///
+    /// No other pod gets such an address until the old node's agent confirms that it has blocked
+    /// the address. An unreachable agent blocks it on its own after a timeout, so the wait also
+    /// ends then. Returns the generations of the affected allocations.
     pub(super) async fn hold_unconfirmed(
         &self,
         command: &Command,
@@ -43,7 +46,7 @@ impl AdmissionGate {
     }
 
     /// Undoes [`Self::hold_unconfirmed`] after the ledger has refused the command, so that the
-    /// addresses are no longer kept from other pods.
+    /// addresses are no longer withheld from other pods.
     pub(super) fn release_unconfirmed(&self, held: &[Generation]) {
         for generation in held {
             self.sessions.clear_unconfirmed(*generation);
@@ -51,8 +54,11 @@ impl AdmissionGate {
     }
 }
 
-/// Returns the session and generation of each static allocation that the command ends and that is
-/// protected by the fencing of an open agent session.
+/// Finds the static allocations that the command ends, and returns the agent session and the
+/// generation of each.
+///
+/// Only includes allocations that are fenced: their node's agent has an open session, and blocks
+/// their addresses if that session ends.
 fn fenced(ledger: &Ledger, command: &Command) -> Vec<(SessionEpoch, Generation)> {
     let ended: Vec<&Arc<Allocation>> = match command {
         Command::Release(release) => ledger.allocation(&release.key).into_iter().collect(),
