@@ -54,9 +54,11 @@ impl Rendered {
     }
 }
 
-/// Recursively adds the listing options to the read-only commands. Commands that change something
-/// do not get them, so that `--watch` cannot repeat a change and no change appears to be limited by
-/// a filter.
+/// Adds options such as `--filter` and `--watch` to every read-only subcommand of `command`, at any
+/// depth.
+///
+/// Commands that change something do not get these options. `--watch` would repeat the change, and
+/// `--filter` would wrongly suggest that only the matching items are changed.
 pub fn with_options(command: Command) -> Command {
     let option = |name: &'static str, help: &'static str| {
         Arg::new(name)
@@ -119,7 +121,8 @@ impl Listing {
     }
 
     /// Returns true if `items` rows are enough for the output, so that no more pages need to be
-    /// fetched. One row more than the limit is needed to detect that the list was truncated.
+    /// fetched. We need one row more than `--limit`, because that row shows whether the list was
+    /// truncated.
     pub fn is_enough(&self, items: usize) -> bool {
         self.filters.is_empty()
             && self.sort_by.is_none()
@@ -140,14 +143,16 @@ impl Listing {
         self.sort_by.is_some() || self.limit.is_some() || self.watch || is_paged
     }
 
-    /// Returns how many of the first matching items the output needs, or `None` if it needs all.
-    /// This is one more than the limit, in order to detect that the list was truncated.
+    /// Returns how many matching items the output needs from the start of the list, or `None` if it
+    /// needs all of them. The number is `--limit` plus one, because the extra item shows whether
+    /// the list was truncated.
     pub fn first_needed(&self) -> Option<usize> {
         let limit = self.limit.filter(|_| self.sort_by.is_none())?;
         Some(limit as usize + 1)
     }
 
-    /// Returns, for each item of the list `document`, whether it passes the filters.
+    /// Applies the filters to the list in `document`. Returns one boolean per item, which is true
+    /// if the item passes all filters.
     pub fn verdicts(&self, document: &dyn Document) -> Result<Vec<bool>, Error> {
         let rows = document.listed().unwrap_or_default();
         let mut verdicts = vec![self.filters.is_empty(); rows.items.len()];

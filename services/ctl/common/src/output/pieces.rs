@@ -61,8 +61,9 @@ impl Writer {
         print(&self.page(key, page)?).map_err(Error::Output)
     }
 
-    /// Prints the remaining fields of `rest`, and closes the document. The JSON only becomes valid
-    /// at this point, so an interrupted export cannot be mistaken for a complete one.
+    /// Prints the fields of `rest` that have not been printed yet, and closes the document. The
+    /// JSON output is invalid until this point, so nobody can mistake an interrupted export for a
+    /// complete one.
     pub fn finish(self, rest: &dyn Document) -> Result<Printed, Error> {
         print(&self.end(rest)?).map_err(Error::Output)?;
         Ok(Printed([&rest.left_out(), rest.hints()].concat()))

@@ -156,7 +156,8 @@ impl<T: Item> Document for List<T> {
     }
 }
 
-/// Returns the note "`count` `what`" about omitted items, or no note if `count` is 0.
+/// Returns a note that tells the user how many items were omitted. The note is `count` followed by
+/// the text `what`. The returned list is empty if `count` is 0.
 pub fn if_any(count: u64, what: &str) -> Vec<String> {
     Vec::from_iter((count > 0).then(|| format!("{count} {what}")))
 }

@@ -92,8 +92,8 @@ impl Filter {
             let (operator, value) = OPERATORS
                 .into_iter()
                 .find_map(|operator| Some((operator, rest.strip_prefix(operator)?)))?;
-            // Accept operator and wildcard characters in a value only if it is quoted, which marks
-            // them as literal text.
+            // A value that contains an operator or wildcard character must be quoted. The quotes
+            // mark those characters as literal text.
             let quoted = value
                 .trim()
                 .strip_prefix(['"', '\''])
@@ -122,7 +122,8 @@ impl Filter {
         super::sheet::is_same(&self.field, column)
     }
 
-    /// Returns, for each of a column's `cells`, whether it meets this condition.
+    /// Tests each of a column's `cells` against this condition. Returns one boolean per cell, which
+    /// is true if the cell meets the condition.
     pub fn verdicts(&self, cells: &[&str]) -> Result<Vec<bool>, Error> {
         if self.operator.contains(['<', '>']) {
             return self.compared(cells);
@@ -141,8 +142,9 @@ impl Filter {
             .collect())
     }
 
-    /// Returns true if `cell` equals the filter's value. The match is lenient: a pod matches its
-    /// name without the namespace, and an address matches a range that contains it.
+    /// Returns true if `cell` equals the filter's value. The comparison is lenient. For example,
+    /// the value "web-0" matches the cell "shop/web-0", and an address matches a range that
+    /// contains it.
     fn names(&self, cell: &str) -> bool {
         let value = self.value.as_str();
         if let (Ok([one]), Ok([other])) = (

@@ -1,5 +1,6 @@
-//! Represents a list as a grid of cells for filtering, sorting and printing. Its columns are those
-//! of the list's table, followed by the remaining fields of its JSON.
+//! Represents a list as a grid of cells for filtering, sorting and printing. The grid starts with
+//! the columns of the list's default table. It then has one column for each further field in the
+//! list's JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +11,8 @@ use crate::error::Error;
 use crate::output::Format;
 use crate::output::table;
 
-/// The fields that were added to a list after its first release, oldest first. They are placed
-/// after all other columns, because scripts read CSV by position.
+/// The JSON fields that were added to a list in a later release, oldest first. Their columns come
+/// after all others, so that scripts that read CSV columns by position keep working.
 const ADDED_FIELDS: [&str; 5] = [
     "last_holding",
     "outside.routers",
@@ -20,7 +21,8 @@ const ADDED_FIELDS: [&str; 5] = [
     "beside",
 ];
 
-/// The table rows of a list, and the location of the same items in its JSON.
+/// The table rows of a list, together with the key under which the list's JSON stores the same
+/// items.
 #[derive(Debug, Default)]
 pub struct Rows {
     /// The JSON key under which the list's items are stored. Empty if the whole document is the
@@ -87,8 +89,10 @@ impl Sheet {
         }
     }
 
-    /// Returns the index of the column `field`, or an error if the list has no such column. Returns
-    /// `None` if the field is merely empty in all items, such as a tag that no item has.
+    /// Returns the index of the column named `field`, or an error if there is no such column.
+    ///
+    /// In two cases a missing column is not the user's mistake, and the result is `None`: the list
+    /// is empty, or `field` names a tag that no item has.
     fn column(&self, field: &str) -> Result<Option<usize>, Error> {
         let exact = self.names.iter().position(|name| name == field);
         let found = exact.or_else(|| self.names.iter().position(|name| is_same(name, field)));
@@ -215,8 +219,11 @@ pub(super) fn is_same(one: &str, other: &str) -> bool {
     letters(one) == letters(other)
 }
 
-/// Flattens a JSON value into pairs of a dotted field name and a cell. Arrays of objects are
-/// omitted unless `is_whole` is true, because the list's table already summarizes them.
+/// Flattens a JSON value into `(name, cell)` pairs. A nested field gets a dotted name, such as
+/// "pod.namespace".
+///
+/// Arrays of objects are normally omitted, because the list's table already summarizes them. Set
+/// `is_whole` to include them.
 fn flat(name: &str, value: &Value, is_whole: bool) -> Vec<(String, String)> {
     let text = |value: &Value| {
         value
@@ -242,8 +249,8 @@ fn flat(name: &str, value: &Value, is_whole: bool) -> Vec<(String, String)> {
 }
 
 /// Escapes a cell for CSV (RFC 4180). Text that looks like a formula gets a leading apostrophe, so
-/// that a spreadsheet does not execute it. This is also done after each semicolon, since some
-/// spreadsheets split cells there.
+/// that a spreadsheet does not execute it. Some spreadsheets also split cells at semicolons, so the
+/// text after each semicolon is protected in the same way.
 fn csv(cell: &str) -> String {
     let harmless = |part: &str| {
         let is_formula = part

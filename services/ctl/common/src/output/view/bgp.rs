@@ -99,8 +99,8 @@ impl Item for v1::BgpSession {
     const NONE: &'static str = NO_PEERS;
 
     fn rows(&self) -> Vec<Vec<String>> {
-        // Leave these two columns empty unless the session is established, because they are unknown
-        // otherwise.
+        // The route count and graceful restart are only known for an established session. Leave
+        // both columns empty in any other state.
         let [routes, graceful_restart] = match self.state.as_str() {
             "Established" => [self.routes.to_string(), yes_or_no(self.graceful_restart)],
             _ => Default::default(),

@@ -11,7 +11,8 @@ impl Document for v1::CapacityResponse {
         let mut parts = vec![head(self), modes(&self.modes)];
         let mut lines: Vec<String> = Vec::new();
         for line in self.modes.iter().flat_map(remarks) {
-            // Skip duplicate remarks, because the two shared ENI modes often have the same ones.
+            // Print each remark only once. The two modes in which pods share ENIs often produce the
+            // same remarks.
             if !lines.contains(&line) {
                 lines.push(line);
             }

@@ -1,5 +1,5 @@
-//! Displays the results of `berthctl check`: whether all servers have the same ledger and history,
-//! whether each passes the consistency rules, and what was repaired.
+//! Displays the results of `berthctl check`. They show whether all servers have the same ledger and
+//! history, whether each server passes the consistency rules, and what was repaired.
 
 mod bgp;
 mod history;
@@ -36,18 +36,20 @@ const IF_DIVERGED: &str = "rebuild the server that differs from the majority (se
 const IF_ROLLED_BACK: &str = "unless you have just restarted, rebuilt or restored that server, check its disk and its log, and please \
                               report this as a bug";
 
-/// The reason code of the warning that an agent or the operator is not reporting.
+/// The reason code of the warning that is raised when an agent or the operator does not report to
+/// the servers.
 const NOT_COMPARED: &str = "NotCompared";
 
-/// The reason code of the note that announced addresses are reachable. Unlike other notes, it is
-/// good news, so it is displayed separately.
+/// The reason code of the note which confirms that routers can reach the pod addresses that Berth
+/// announces. Other notes describe possible problems. This one is good news, so it is displayed
+/// separately.
 const ADDRESSES_REACHED: &str = "AddressesReached";
 
 /// The result of one run of `berthctl check`.
 #[derive(Debug, Serialize)]
 pub struct CheckReport {
-    /// True if the check passed: every server answered, could be compared, agrees with the others,
-    /// and violates no consistency rule.
+    /// True if the check passed. That requires every server to answer, to agree with the other
+    /// servers, and to satisfy all consistency rules.
     pub holds: bool,
     /// The last answer from each server.
     pub replicas: Vec<ReplicaCheck>,
@@ -60,7 +62,8 @@ pub struct CheckReport {
     /// Messages that say which parts of the cluster could not be compared with the ledger, and
     /// since when.
     pub not_compared: Vec<String>,
-    /// The problems in `findings` that the leader detected, in structured form and with their IDs.
+    /// The errors that the leader detected, in structured form and with their IDs. `findings`
+    /// contains the same errors as plain messages.
     pub errors: Vec<v1::Trouble>,
     /// The problems that an administrator has acknowledged. They count neither as errors nor as
     /// warnings.
@@ -72,7 +75,7 @@ pub struct CheckReport {
     /// A message that says how many announced addresses the routers can reach.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reached: Option<String>,
-    /// Notes about what is missing from the list of warnings.
+    /// Notes that tell the user which warnings were omitted from the list.
     #[serde(skip)]
     pub left_out: Vec<String>,
     /// The Raft role, term and revision that each server reported.
@@ -114,8 +117,8 @@ impl CheckReport {
             });
         }
         self.findings.extend(self.errors.iter().map(sentence));
-        // Remove repeated messages. A duplicate address produces the same message for each of its
-        // users.
+        // Remove repeated messages. If several pods use the same address, the leader reports the
+        // same message once for each pod.
         self.findings.dedup();
         self.holds = self.findings.is_empty();
         for note in &listed.notes {

@@ -1,5 +1,5 @@
-//! Displays claims. A claim reserves static addresses across restarts, either for one pod or for
-//! several pods that use them in turn.
+//! Displays claims. A claim reserves static addresses, so that they survive pod restarts. It serves
+//! either one pod or several pods in turn.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ fn ends_in(claim: &v1::Claim) -> String {
     })
 }
 
-/// Formats the longest time for which the claim's next pod still has to wait, such as "52s at the
-/// latest".
+/// Formats the maximum time until the next pod can take over the claim's addresses, such as "52s at
+/// the latest". Returns an empty string if there is no such wait.
 fn awaits_in(claim: &v1::Claim) -> String {
     let left = { claim.awaits_ms }.map(|ms| Duration::from_secs(ms.div_ceil(1_000)));
     left.map_or_else(String::new, |left| {

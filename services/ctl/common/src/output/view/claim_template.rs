@@ -5,7 +5,8 @@ use berth_proto::v1;
 use super::Item;
 use crate::output::table;
 
-/// Formats how many of the template's slots are in use, such as "2 of 5".
+/// Formats how many of the template's slots are in use, such as "2 of 5". Each slot holds the
+/// static addresses for one pod.
 fn taken(template: &v1::ClaimTemplate) -> String {
     let taken = { template.slots.iter() }.filter(|slot| !slot.holder.is_empty());
     format!("{} of {}", taken.count(), template.slot_count)

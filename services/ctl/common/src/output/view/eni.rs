@@ -49,8 +49,8 @@ impl Item for v1::Eni {
     }
 }
 
-/// Formats the ENI's state, followed by the first sentence of its problem if it has one.
-/// `berthctl check` shows the full message.
+/// Formats the ENI's state. If the ENI has a problem, the first sentence of the problem's
+/// description is appended. `berthctl check` shows the full description.
 fn state(eni: &v1::Eni) -> String {
     match eni
         .trouble

@@ -1,5 +1,4 @@
-//! Collects the servers' answers during `berthctl check`, and derives the problems from comparing
-//! them.
+//! Collects the servers' answers during `berthctl check`, and compares them to find problems.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +6,11 @@ use berth_proto::v1;
 
 use super::{CheckReport, IF_DIVERGED, ReplicaCheck};
 
-/// The answers collected from the servers during one check. Ledgers can only be compared at the
-/// same log index, so answers are collected until every server has been seen at an index in common
-/// with the first one.
+/// The answers collected from the servers during one check.
+///
+/// Two servers' ledgers can only be compared at the same Raft log index. So the check polls
+/// repeatedly, until each server has answered at an index at which the first server has also
+/// answered.
 #[derive(Debug, Default)]
 pub struct Observations {
     /// Maps each log index and endpoint to the ledger digest and history hash that the server
@@ -21,8 +22,8 @@ pub struct Observations {
     standing: BTreeMap<String, Standing>,
     /// The revision that a quorum read returned, or the error if it failed.
     read: Option<Result<u64, String>>,
-    /// Maps each endpoint to a revision, and to the server's history hash at that revision or the
-    /// error from fetching it.
+    /// Maps each endpoint to the revision that we asked about and the server's answer. The answer
+    /// is the hash of its history at that revision, or an error message.
     hashes: BTreeMap<String, (u64, Result<String, String>)>,
     /// Messages about problems with pods and nodes, such as a sandbox whose addresses differ from
     /// the ledger, or two machines with one node name.
@@ -58,8 +59,8 @@ impl Observations {
         self.last.insert(endpoint.to_owned(), check);
     }
 
-    /// Records a server's Raft state. This must be fetched before the quorum read, whose revision
-    /// is compared with it.
+    /// Records a server's Raft state. The caller must fetch this state before it makes the quorum
+    /// read. The check later verifies that the read returned at least the revision recorded here.
     pub fn stands(&mut self, endpoint: &str, status: &v1::ClusterStatusResponse) {
         let standing = Standing {
             member: status.member_id,
@@ -133,8 +134,9 @@ impl Observations {
         ));
     }
 
-    /// Records that a pod has the address that its node's bridge uses, or would use, as the
-    /// gateway.
+    /// Records that a pod has the first address of a vSwitch that has no gateway. A bridge on the
+    /// pod's node takes that same address for itself. The check fails if the conflict is certain.
+    /// Otherwise it only prints a note.
     pub fn takes_gateway(&mut self, vswitch: &str, taken: &v1::GatewayTaken) {
         let row = taken.allocation.clone().unwrap_or_default();
         let pod = row.pod.unwrap_or_default();
@@ -218,8 +220,10 @@ impl Observations {
         findings
     }
 
-    /// Checks that the quorum read succeeded (rule R11), and that it saw everything that any server
-    /// had applied before (rule R9). Returns a message if not.
+    /// Checks two rules about the quorum read, and returns a message if one is violated:
+    /// - R11: the read must succeed.
+    /// - R9: the read must return a revision at least as high as any that a server had reported
+    ///   before.
     fn reads(&self) -> Option<String> {
         let newest = self
             .standing

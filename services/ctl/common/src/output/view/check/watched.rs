@@ -40,9 +40,10 @@ pub struct Watched {
 // === impl Watched ===
 
 impl Watched {
-    /// Adds a check's `report` to the totals, and returns its summary. Also compares it with the
-    /// earlier checks: a member's term must never decrease (rule R6), and a leader must never lose
-    /// revisions that it has applied (rule R3).
+    /// Adds a check's `report` to the totals, and returns a summary of that check.
+    ///
+    /// Also compares the report with the earlier checks. A server's Raft term must never decrease
+    /// (rule R6), and a leader must never lose revisions that it has applied (rule R3).
     pub fn after(&mut self, report: CheckReport) -> Look {
         let mut findings = report.findings.clone();
         for (endpoint, standing) in &report.standing {
