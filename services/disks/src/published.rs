@@ -26,7 +26,7 @@ pub struct Location {
     pub node: String,
     pub path: String,
     pub summary: Option<Summary>,
-    /// True if the data belongs to an earlier installation, or to a cluster that has replaced the
-    /// running one.
+    /// True if the data does not belong to the running cluster. It comes from an earlier
+    /// installation, or from a cluster that replaced the running one in a recovery.
     pub is_other_ledger: bool,
 }

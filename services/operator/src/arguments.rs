@@ -144,8 +144,8 @@ pub enum Command {
     /// to the container's termination log. Used when Berth is installed without subnets. Run this
     /// in a privileged init container that can see the node's processes
     Survey(Node),
-    /// Request and renew the certificate for a pod that calls Berth, either as a shim for another
-    /// CNI plugin or as a read-only client. Run this in that pod
+    /// Request and renew the certificate of a pod that calls Berth, either as a shim (your own CNI
+    /// plugin) or as a read-only client. Run this in that pod
     ///
     /// Writes tls.crt, tls.key, ca.crt, the servers' URLs (endpoints) and their nodes' addresses
     /// (hosts), and keeps them up to date.
