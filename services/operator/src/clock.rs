@@ -9,8 +9,8 @@ use kube::core::Request;
 
 use crate::failure::within;
 
-/// The clock difference from which this machine's clock counts as wrong. It is well below the one
-/// hour by which certificates are backdated.
+/// This machine's clock counts as wrong if it differs from the API server's by at least this many
+/// minutes. The limit is well below one hour, which is how far certificates are backdated.
 pub const TOLERATED_MINUTES: i64 = 5;
 
 /// Returns the API server's current time, from the `Date` header of a response.

@@ -1,6 +1,6 @@
 //! Implements `berth-operator credentials`, which runs in the pod of a shim (a third-party CNI
-//! integration) or a read-only client. It maintains a folder with the certificates and addresses
-//! that the pod needs to call Berth.
+//! plugin) or a read-only client. It maintains a folder with the certificates and addresses that
+//! the pod needs to call Berth.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,9 +1,13 @@
 //! Decides which operator leads, given the contents of the Lease and the current time. This module
 //! does no I/O.
 //!
-//! After they observe a renewal, the other operators wait for the Lease's full duration. The holder
-//! measures from before it sent the renewal, and gives up earlier. A machine that was paused can
-//! still briefly believe that it leads. The fencing token lets the servers reject its reports.
+//! A standby operator takes over once it has seen no renewal for the Lease's full duration. The
+//! holder stops leading before that: it counts from before it sent its last renewal, and uses a
+//! shorter limit.
+//!
+//! After its machine was paused, a former holder can still briefly believe that it leads. Each
+//! holder has a higher fencing token than the one before, so the servers can reject the former
+//! holder's reports.
 
 #[cfg(test)]
 mod tests;
@@ -54,8 +58,11 @@ struct Lead {
 }
 
 /// The Unix time of 2025-01-01. A new holder's fencing token is at least the number of seconds
-/// since then. A Lease changes hands less than once a second, so the token exceeds any that were
-/// lost when the Lease was deleted or etcd was restored. Tokens fit in 31 bits until 2093.
+/// since then.
+///
+/// The last token is lost if the Lease is deleted or etcd is restored from a backup. A Lease
+/// changes hands less than once a second, so a token taken from the clock is still higher than the
+/// lost one. Tokens fit in 31 bits until 2093.
 const TOKENS_SINCE_S: i64 = 1_735_689_600;
 
 // === impl Election ===
@@ -100,8 +107,9 @@ impl Election {
         })
     }
 
-    /// Returns true if the Lease shows an older renewal by this operator than the last one it saw.
-    /// That can only happen if etcd was restored from a backup.
+    /// Returns true if the Lease has gone back in time: it names this operator, but with an earlier
+    /// renewal time than this operator saw before. That can only happen if etcd was restored from a
+    /// backup.
     pub fn is_rolled_back(&self, found: &Record) -> bool {
         let last = self.seen.as_ref().map(|(record, _)| record);
         found.holder == self.identity

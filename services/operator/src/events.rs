@@ -30,7 +30,8 @@ use crate::objects::{Name, NetworkPolicy, Object};
 use crate::runner::{Runner, TaskError};
 use due::Due;
 
-/// How often the servers are asked for problems. A pod that has waited this long deserves an event.
+/// How often the servers are asked for problems. A pod that has waited this long for an address
+/// should get an event.
 pub const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// The `action` field of events about NetworkPolicies.
 const ENFORCE: &str = "EnforcePolicy";
@@ -40,7 +41,8 @@ pub struct Events {
     kubernetes: kube::Client,
     /// The name by which Berth's servers identify this Kubernetes cluster.
     cluster: String,
-    /// The index of watched objects, in which the uid of an event's object is looked up.
+    /// The index of the objects that the operator watches. It provides the uid of the object that
+    /// an event is about.
     objects: Directory,
     due: Due<(String, String)>,
     started: Instant,
@@ -80,9 +82,9 @@ impl Events {
         let events = troubles.into_iter().filter_map(|one| self.event(one));
         // Remove duplicate events. Several pods of one workload may be waiting for the same reason.
         let events: BTreeMap<_, Event> = events.map(|event| (key(&event), event)).collect();
-        // Only a few events are written per round, so put duplicate addresses first and
-        // NetworkPolicy problems last. After an upgrade, every policy may have a problem, which
-        // would crowd out the events of waiting pods.
+        // Only a few events are written per round, so their order matters. Events about duplicate
+        // IP addresses go first, and events about NetworkPolicies go last. After an upgrade, every
+        // policy may have a problem, and those events must not delay the ones for waiting pods.
         let mut events = Vec::from_iter(events);
         events.sort_by_key(|(_, event)| {
             (
@@ -124,8 +126,9 @@ impl Events {
             ..ObjectReference::default()
         };
         if is_policy {
-            // A policy's message can change while the reason stays the same, but an event's text is
-            // immutable. So the event's name is also derived from the message.
+            // The message for a policy can change while the reason stays the same, but an event's
+            // text is immutable. So include the message in the hash that names the event. A changed
+            // message then creates a new event.
             return Some(warning(
                 regarding,
                 (ENFORCE, &trouble.reason),
@@ -139,9 +142,10 @@ impl Events {
         })
     }
 
-    /// Creates the event, or increments the count of the existing one, and returns the new count.
-    /// `said` is the count that this operator wrote last, if any. An existing event keeps its
-    /// original message.
+    /// Creates the event, or increments its count if it already exists. Returns the new count. An
+    /// existing event keeps its original message.
+    ///
+    /// `said` is the count that this operator last wrote for the event, if any.
     async fn say(&self, event: &Event, said: Option<i32>) -> Result<i32, Failure> {
         let (namespace, name) = key(event);
         let events: Api<Event> = Api::namespaced(self.kubernetes.clone(), &namespace);

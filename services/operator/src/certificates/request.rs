@@ -1,6 +1,7 @@
-//! Requests and renews the client certificate of a node or an observer (a read-only client) through
-//! a CertificateSigningRequest, in which Kubernetes identifies the requesting pod. While the saved
-//! certificate is valid, neither Kubernetes nor the operator has to be up.
+//! Requests and renews the client certificate of a node or an observer (a read-only client). It
+//! uses a CertificateSigningRequest, in which Kubernetes records which pod made the request.
+//!
+//! While the saved certificate is valid, neither Kubernetes nor the operator has to be up.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -35,14 +36,16 @@ const ASK_EVERY: Duration = Duration::from_secs(20);
 /// How often to ask the servers directly whether the certificate is revoked, if there is no agent.
 /// The interval is longer because each request costs the servers a TLS handshake.
 const ASK_SERVERS_EVERY: Duration = Duration::from_secs(60);
-/// How long to wait after a renewal before checking the certificate again. The updated CA bundle
-/// may arrive up to a minute later than a certificate signed by a new CA.
+/// How long to wait after a renewal before checking the certificate again. If a new CA signed the
+/// certificate, the bundle that contains that CA may arrive up to a minute later. Until then, the
+/// certificate would look invalid.
 const AFTER_RENEWAL: Duration = Duration::from_secs(60);
 /// How long to wait after a denied request. The wait is long because each attempt leaves a
 /// CertificateSigningRequest in Kubernetes for an hour.
 const AFTER_DENIAL: Duration = Duration::from_secs(600);
-/// The most characters of the subject's name that go into the request's object name. Kubernetes
-/// allows 253, and the rest is left for the prefix and suffix.
+/// The maximum number of characters of the certificate's name that are copied into the name of the
+/// CertificateSigningRequest. Kubernetes allows names of 253 characters, and the rest is left for
+/// the prefix and suffix.
 const NAME_CHARS: usize = 200;
 
 /// Selects where to check whether a node's certificate has been revoked.
@@ -91,7 +94,8 @@ impl ClientCertificate {
     }
 
     /// Runs forever, and renews the certificate when it is due or when `probe` reports that it is
-    /// revoked. Revocation happens if Berth has removed the node and its machine later comes back.
+    /// revoked. Berth revokes a node's certificate when it removes the node, so a machine that
+    /// comes back later needs a new one.
     pub async fn keep(&self, probe: Probe<'_>) -> Infallible {
         let ask_every = match probe {
             Probe::Agent(_) => ASK_EVERY,
@@ -110,8 +114,9 @@ impl ClientCertificate {
             }
             match self.renew().await {
                 Ok(()) => {
-                    // Delay the next revocation check. If the node's name itself is revoked,
-                    // further new certificates would not help.
+                    // Delay the next revocation check. The servers may have revoked the node's name
+                    // rather than one certificate, and then requesting more certificates would not
+                    // help.
                     if is_revoked {
                         ask_at = Instant::now() + AFTER_DENIAL;
                     }

@@ -16,8 +16,8 @@ use berth_conventions::input::length_of_time;
 use super::authority::Identity;
 use super::secrets::{Data, identity, keep, set};
 
-/// Set this on the Secret of Berth's certificate authorities to replace them. The value is the time
-/// to wait after each step of the rotation, such as "10m".
+/// The annotation that starts a rotation of Berth's certificate authorities. A user sets it on
+/// their Secret. The value is the time to wait after each step of the rotation, such as "10m".
 pub const ANNOTATION: &str = "berth.io/rotate";
 /// The names of the two CAs in the Secret: one for client connections, and one for connections
 /// between servers.
@@ -76,9 +76,11 @@ pub fn trusted(data: &Data, part: &str) -> String {
     all
 }
 
-/// Returns true if the server Secret `replica` trusts the current and previous CAs in `data`. If it
-/// does not, `data` is a stale copy, which could even hold a CA that was replaced because it was
-/// stolen.
+/// Returns true if a server trusts the current and previous CAs in `data`. `replica` is the content
+/// of that server's Secret.
+///
+/// If the server does not trust them, `data` is an outdated copy and must not be used. It could
+/// even hold a CA that was replaced because its key was stolen.
 pub fn is_trusted_by(data: &Data, replica: &Data) -> bool {
     PARTS.iter().all(|part| {
         let trusted = identity(replica, part).certificate;

@@ -36,8 +36,8 @@ pub struct Authorities {
 struct Provided {
     /// The CAs' certificates and keys, in the layout of the `berth-authority` Secret.
     data: Data,
-    /// The value of the rotation annotation, if one of the Secrets has it. A change of the CAs is
-    /// then rolled out as a gradual rotation.
+    /// The value of the rotation annotation, if one of the Secrets has it. With the annotation, the
+    /// operator switches to changed CAs in gradual steps instead of all at once.
     rotate: Option<String>,
 }
 
@@ -133,9 +133,10 @@ impl Secrets {
         put(&self.secrets, AUTHORITY, change).await
     }
 
-    /// Starts a rotation when the user-provided CAs change. The user's Secrets no longer contain
-    /// the old CAs at that point, so the operator keeps a copy in its own Secret and rotates that
-    /// copy.
+    /// Starts a rotation when the user-provided CAs change.
+    ///
+    /// A rotation needs the old CAs too, but the user has already overwritten them. So the operator
+    /// keeps a copy of the CAs in its own Secret, and rotates that copy.
     async fn follow(&self, provided: Provided) -> Result<(), Trouble> {
         let Some(rotate) = &provided.rotate else {
             return Ok(());
@@ -176,9 +177,9 @@ impl Secrets {
         put(&self.secrets, AUTHORITY, change).await
     }
 
-    /// Gives the CAs that Berth generated new validity dates, if they are about to expire or were
-    /// created with a wrong clock. Berth ignores a CA's dates, but the API server and other clients
-    /// check them.
+    /// Gives new validity dates to the CAs that Berth generated, if they are due for renewal or
+    /// were created with a wrong clock. Berth ignores a CA's dates, but the API server and other
+    /// clients check them.
     pub async fn renew_authorities(&self, is_clock_slow: bool) -> Result<(), Trouble> {
         if self.provided.is_some() {
             return Ok(());

@@ -24,8 +24,8 @@ use crate::events::warning;
 use crate::failure::{FORBIDDEN, Failure, within};
 use crate::runner::Runner;
 
-/// How often all pending requests are processed again, which retries those whose update Kubernetes
-/// rejected.
+/// How often all pending requests are processed again. This retries the requests whose update
+/// Kubernetes rejected.
 const RETRY_EVERY: Duration = Duration::from_secs(240);
 /// The namespace in which Kubernetes keeps the events of cluster-scoped objects.
 const EVENTS: &str = "default";

@@ -1,6 +1,7 @@
-//! Decides how to answer a CertificateSigningRequest. The decision needs only the request, in which
-//! Kubernetes has recorded the requesting user, the node of their pod, and any approval. This
-//! module does not access the network.
+//! Decides how to answer a CertificateSigningRequest. This module does not access the network.
+//!
+//! The decision needs only the request itself. Kubernetes records in it the requesting user, the
+//! node of the requesting pod, and any approval.
 
 #[cfg(test)]
 mod tests;
@@ -45,8 +46,9 @@ pub enum Verdict {
     /// Do nothing. The request is for another signer, is already finished, or still needs a
     /// person's approval.
     Wait,
-    /// Approve the request automatically, because the identity that Kubernetes recorded entitles
-    /// the requester to the name. The value is the one-word reason for the condition.
+    /// Approve the request automatically. Kubernetes has recorded who made the request, and that
+    /// user is entitled to the requested name. The value is the one-word `reason` of the `Approved`
+    /// condition.
     Approve(&'static str),
     Sign(Box<Order>),
     Refuse(Refusal),
@@ -158,8 +160,9 @@ fn asked(spec: &CertificateSigningRequestSpec) -> Result<(String, PublicKey), Re
     Ok((name, request.public_key))
 }
 
-/// Checks that the requester may have a node's certificate. It must be a pod of the agents or of a
-/// listed shim (a third-party CNI integration), and it must run on that node.
+/// Checks that the requester may have a certificate for `node`. The requester must be a pod that
+/// runs on that node. The pod must also be an agent, or a shim (a third-party CNI plugin) that is
+/// listed in `clients`.
 fn check_node(
     spec: &CertificateSigningRequestSpec,
     node: &str,
