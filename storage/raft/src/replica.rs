@@ -131,8 +131,9 @@ pub enum Fatal {
 // === impl Replica ===
 
 impl<M: StateMachine> Replica<M> {
-    /// Creates a replica from its stored state, and replays the entries after the snapshot that are
-    /// known to be committed. `machine` must already be restored from `loaded.snapshot`.
+    /// Creates a replica from its stored state. Then replays the log entries that follow the
+    /// snapshot, as far as they are known to be committed. `machine` must already be restored from
+    /// `loaded.snapshot`.
     pub(crate) fn new(
         options: Options,
         loaded: Loaded,
@@ -256,9 +257,11 @@ impl<M: StateMachine> Replica<M> {
         self.applied
     }
 
-    /// Applies all entries that were known to be committed before the restart. This must finish
-    /// before the replica handles any input. Otherwise it could act on an older membership than it
-    /// did before the restart, and help elect a second leader.
+    /// Applies all entries that were known to be committed before the restart.
+    ///
+    /// This must finish before the replica handles any input, because those entries may change the
+    /// membership. A replica that acted on an outdated membership could help to elect a second
+    /// leader.
     fn replay(&mut self, replayed: start::Replayed<'_, M>) -> Result<(), Fatal> {
         self.process_readies()?;
         while self.is_unfinished() {
@@ -269,8 +272,10 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Finishes the startup after the replay. Checks that the replay reached the stored membership,
-    /// starts an election if this is the only voter, and reports the replica's role.
+    /// Finishes the startup after the log has been replayed:
+    /// - checks that the stored membership is one that the replay produced
+    /// - starts an election if this replica is the only voter
+    /// - reports the replica's role
     fn resume(&mut self, initial: Membership, stored: Membership) -> Result<(), start::Error> {
         let mut seen = vec![initial];
         for output in &self.outbox {
@@ -278,8 +283,9 @@ impl<M: StateMachine> Replica<M> {
                 seen.push(membership.clone());
             }
         }
-        // A membership is always stored together with a commit index that covers it. So the replay
-        // must have passed through the stored membership, or the store is inconsistent.
+        // A membership is always stored together with a commit index that includes the entry that
+        // set it. Replaying the committed entries must therefore have produced the stored
+        // membership at some point. If it did not, the store is inconsistent.
         if !broken!(self.options, ForgetReplay) && !seen.contains(&stored) {
             return Err(start::Error::Inconsistent(
                 "the stored member list does not match the raft log".to_owned(),

@@ -97,9 +97,9 @@ impl<M: StateMachine> Replica<M> {
         self.node.apply_conf_change(&change)
     }
 
-    /// Stops the replica after it has applied its own removal, and fails all pending requests.
-    /// raft-rs would let a removed leader keep leading, and the cluster would then silently stop
-    /// committing entries.
+    /// Stops the replica after it has applied its own removal from the cluster, and fails all
+    /// pending requests. This is needed because raft-rs would let a removed leader keep leading.
+    /// The cluster would then silently stop committing entries.
     fn leave(&mut self) {
         self.is_removed = true;
         self.lose_reads();

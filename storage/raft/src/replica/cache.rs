@@ -17,8 +17,8 @@ pub(crate) struct LogCache {
     truncated_index: u64,
     truncated_term: u64,
     entries: VecDeque<Entry>,
-    /// The index of the last entry whose data was freed to save memory. The cache keeps the index
-    /// and term of such entries. Their data remains on disk, for a restart.
+    /// The index of the last entry whose data was freed to save memory. The cache still keeps the
+    /// index and term of such entries. Their data remains on disk, because a restart needs it.
     evicted_index: u64,
     /// For each cached entry, the total size of all entries up to and including it, counted since
     /// the store was opened.
@@ -27,11 +27,12 @@ pub(crate) struct LogCache {
     bytes_before: u64,
     /// The newest snapshot that is durable on disk.
     snapshot: Option<SnapshotMeta>,
-    /// True if raft-rs asked for a snapshot and the existing one did not qualify, because it is too
-    /// old or its membership lacks the receiver.
+    /// True if raft-rs asked for a snapshot to send to a member, and there was no suitable one. A
+    /// snapshot is unsuitable if it is too old, or if its membership does not include that member.
     snapshot_wanted: Cell<bool>,
-    /// True while a newer snapshot is being written to replace the current one. The current one is
-    /// then not offered, because a member could not finish downloading it.
+    /// True while a newer snapshot is being written to replace the current one. During that time,
+    /// the current snapshot is not offered to other members, because it would be deleted before
+    /// they could finish downloading it.
     is_replaced_soon: bool,
 }
 
@@ -100,8 +101,8 @@ impl LogCache {
         self.snapshot_wanted.replace(false)
     }
 
-    /// Appends the entries, after removing any cached entries at or after the index of the first
-    /// new one.
+    /// Appends the entries. Cached entries with the same or a higher index than the first new entry
+    /// are removed first.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         let keep = first.index.saturating_sub(self.truncated_index + 1);
@@ -126,8 +127,8 @@ impl LogCache {
         *found.unwrap_or(&self.bytes_before)
     }
 
-    /// Returns the lowest index such that the entries after it, up to and including `through`, take
-    /// at most `bytes` bytes.
+    /// Finds the longest run of entries that ends at index `through` and fits in `bytes` bytes.
+    /// Returns the index just before that run.
     pub(crate) fn first_within(&self, through: u64, bytes: u64) -> u64 {
         let limit = self.bytes_to(through).saturating_sub(bytes);
         if limit <= self.bytes_before {
@@ -173,8 +174,8 @@ impl LogCache {
         }
     }
 
-    /// Returns the index of the last entry that was compacted or had its data freed. All later
-    /// entries are complete.
+    /// Returns the index of the last entry whose data is no longer in memory, because it was
+    /// compacted or freed. All later entries still have their data.
     pub(crate) fn floor(&self) -> u64 {
         self.truncated_index.max(self.evicted_index)
     }
@@ -220,7 +221,8 @@ impl raft::Storage for LogCache {
                 .entry(index)
                 .ok_or(Error::Store(StorageError::Unavailable))?;
             bytes = bytes.saturating_add(entry_bytes(entry));
-            // At least one entry, else a large one could never be sent.
+            // Always return at least one entry. Otherwise an entry that exceeds the limit could
+            // never be sent.
             if bytes > limit_bytes && !found.is_empty() {
                 break;
             }
@@ -249,10 +251,12 @@ impl raft::Storage for LogCache {
         Ok(self.last())
     }
 
-    /// Returns the snapshot to offer to member `to`. The entries after the snapshot must still be
-    /// in memory. Its membership must also include the receiver, because raft-rs ignores the
-    /// snapshot otherwise. If it does not qualify, requests a new snapshot and returns a temporary
-    /// error.
+    /// Returns the snapshot to offer to member `to`. The current snapshot is only suitable if both
+    /// of these hold:
+    /// - The entries after it are still in memory.
+    /// - Its membership includes `to`, because raft-rs on that member would ignore it otherwise.
+    ///
+    /// If it is not suitable, requests a new snapshot and returns a temporary error.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         match &self.snapshot {
             // The snapshot is about to be replaced. raft-rs will ask again later, and then get the
@@ -278,8 +282,8 @@ fn entry_bytes(entry: &Entry) -> u64 {
     (entry.data.len() + entry.context.len()) as u64 + ENTRY_OVERHEAD_BYTES
 }
 
-/// Returns the membership from which the replay starts: that of the stored snapshot, or an empty
-/// one if there is no snapshot.
+/// Returns the membership from which the log replay starts. This is the stored snapshot's
+/// membership, or an empty one if there is no snapshot.
 pub(crate) fn initial_membership(loaded: &Loaded) -> Membership {
     loaded
         .snapshot

@@ -1,6 +1,7 @@
-//! Handles membership changes. Only one change may be pending, and it is reported as complete only
-//! when it has been applied. An `Ok` from raft-rs proves nothing, because raft-rs may silently
-//! replace a proposed change with an empty entry.
+//! Handles membership changes. Only one change may be pending at a time.
+//!
+//! A change is reported as complete only when it has been applied. It is not enough that raft-rs
+//! accepted the proposal, because raft-rs may silently replace the change with an empty entry.
 
 use super::convert;
 use super::input::Change;
@@ -17,15 +18,16 @@ use raft::eraftpb::{
 #[derive(Default)]
 pub(crate) struct Changes {
     pending: Option<Pending>,
-    /// The tick since which the cluster has been in a joint configuration with no pending entry to
-    /// leave it.
+    /// The tick at which this leader noticed that the cluster is stuck in a joint configuration.
+    /// Stuck means that no entry to leave that configuration is pending.
     joint_since: Option<u64>,
 }
 
 struct Pending {
     id: u64,
-    /// The process's boot UUID followed by the request id. It is stored in the log entry, so that
-    /// the entry can be matched to this request when it is applied.
+    /// Identifies this request. It consists of the UUID of this process start, followed by the
+    /// request id. It is stored in the log entry, so that the entry can be matched to the request
+    /// when it is applied.
     context: Vec<u8>,
 }
 
@@ -191,8 +193,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Completes the pending request if the applied membership change, identified by `context`,
-    /// belongs to it. Returns the request's id in that case, and `None` otherwise.
+    /// Called when a membership change has been applied. If its `context` matches the pending
+    /// request, removes that request and returns its id. Otherwise returns `None`.
     pub(super) fn change_applied(&mut self, context: &[u8]) -> Option<u64> {
         let pending = self
             .change
@@ -223,7 +225,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Proposes to leave a joint configuration if the cluster has been stuck in one for a whole
-    /// election timeout. raft-rs may fail to leave it when the leader changes at the wrong moment.
+    /// election timeout. raft-rs normally does this by itself, but may fail to if the leader
+    /// changes at the wrong moment.
     pub(super) fn supervise_joint(&mut self) {
         let raft = &self.node.raft;
         let is_stuck = self.current_role().ready

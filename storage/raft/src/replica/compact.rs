@@ -22,11 +22,11 @@ impl<M: StateMachine> Replica<M> {
         self.node.mut_store().compact(target)
     }
 
-    /// Frees the memory of applied entries, except for the newest `keep_bytes` of them. This
-    /// happens long before a snapshot allows removing them from disk.
+    /// Frees the memory of applied entries, except for the newest `keep_bytes` of them. The entries
+    /// stay on disk much longer, until a snapshot covers them.
     ///
-    /// A leader keeps all entries that any member still lacks, so that a member can continue from
-    /// the log after it has installed a snapshot.
+    /// A leader also keeps every entry that some member still lacks. A member that has just
+    /// installed a snapshot can therefore catch up from the log.
     pub(super) fn evict(&mut self) {
         let (raft, cache) = (&self.node.raft, self.node.store());
         let old = cache.first_within(raft.raft_log.applied, self.options.keep_bytes);
@@ -36,10 +36,10 @@ impl<M: StateMachine> Replica<M> {
         self.node.mut_store().evict(index);
     }
 
-    /// Returns the index up to which the log may be compacted. It is never beyond the newest
-    /// durable snapshot, or beyond the index that the application has stored durably outside the
-    /// log. Entries after a snapshot that a member is downloading are kept too, because the member
-    /// needs them next.
+    /// Returns the index up to which the log may be compacted. Compaction never removes:
+    /// - entries that the newest durable snapshot does not cover
+    /// - entries whose effects the application has not yet stored durably outside the log
+    /// - entries after a snapshot that a member is downloading, because the member needs them next
     fn compact_target(&self) -> u64 {
         let snapshot = self
             .node

@@ -1,6 +1,7 @@
-//! Advances raft's clock, and chooses the election timeouts. The timeouts are derived from the
-//! replica's seed instead of the thread-local random generator of raft-rs, so that runs are
-//! reproducible.
+//! Advances raft's clock, and chooses the election timeouts.
+//!
+//! raft-rs would choose the timeouts with its thread-local random generator. We derive them from
+//! the replica's seed instead, so that runs are reproducible.
 
 use super::Replica;
 use crate::options::broken;
@@ -10,9 +11,9 @@ use raft::StateRole;
 /// Tracks when a new election timeout must be chosen.
 #[derive(Default)]
 pub(crate) struct Elections {
-    /// A counter that is mixed into the election timeout. It increases with each election attempt
-    /// and each change of term, role or leader. Without a new timeout each time, two candidates
-    /// could tie forever.
+    /// A counter that is hashed into the election timeout, so that the timeout changes whenever the
+    /// counter does. It increases with each election attempt and each change of term, role or
+    /// leader. If the timeouts never changed, two candidates could tie forever.
     epoch: u64,
     seen: Option<(u64, StateRole, u64)>,
 }
@@ -30,11 +31,12 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Returns true if it is safe to start an election. raft-rs would panic in two cases:
-    /// - A snapshot from the leader is still being written. raft-rs would then search for
-    ///   membership changes in entries that are no longer in the log.
-    /// - This is the only voter, and writes are pending. It would become the leader at once, and
-    ///   raft-rs asserts that a new leader's whole log is durable.
+    /// Returns true if it is safe to start an election. It is unsafe in two cases, because raft-rs
+    /// would panic:
+    /// - A snapshot from the leader is still being written. raft-rs would search for membership
+    ///   changes in entries that are no longer in the log.
+    /// - This replica is the only voter, and writes are pending. It would become the leader at
+    ///   once, but raft-rs asserts that a new leader's whole log is durable.
     pub(super) fn may_campaign(&self) -> bool {
         if broken!(self.options, CampaignWhileInstalling) {
             return true;
@@ -44,9 +46,11 @@ impl<M: StateMachine> Replica<M> {
         !self.writes.is_installing() && (!is_alone || self.writes.in_flight() == 0)
     }
 
-    /// Sets the election timeout that is derived from the seed, and fails pending reads and
-    /// membership changes if the leadership was just lost. Call this after anything that may change
-    /// the role, because raft-rs then picks a random timeout of its own.
+    /// Sets the election timeout to a value derived from the seed. Call this after anything that
+    /// may change the role, because raft-rs then picks a random timeout of its own.
+    ///
+    /// If this replica has just lost the leadership, also fails the pending reads and the pending
+    /// membership change.
     pub(super) fn settle_election_timeout(&mut self) {
         let raft = &self.node.raft;
         let now = (raft.term, raft.state, raft.leader_id);

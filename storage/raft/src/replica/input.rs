@@ -42,8 +42,8 @@ pub enum Input {
         id: u64,
         change: Change,
     },
-    /// Maps each member to the id of the store (data directory) that it is registered with.
-    /// Messages that carry a registered member's id but come from another store are dropped.
+    /// Maps each member to the id of the data directory (store) that it is registered with. From
+    /// now on, a member's messages are dropped if the sender uses a different data directory.
     KnownStores(BTreeMap<u64, StoreId>),
     /// The application has durably stored the effects of all entries up to this index outside the
     /// log. The log is not compacted beyond this index.
@@ -81,8 +81,8 @@ pub enum Change {
         /// The new member's id, which must never have been used before.
         member: u64,
     },
-    /// Promotes a learner that has caught up to a voter. Can remove another member in the same
-    /// step.
+    /// Promotes a learner to a voter. The learner must have caught up with the log. Another member
+    /// can be removed in the same step.
     Promote {
         /// The id of the learner to promote.
         member: u64,
@@ -93,8 +93,8 @@ pub enum Change {
     Remove {
         /// The id of the member to remove.
         member: u64,
-        /// If true, removes the member even if too few of the remaining voters have responded
-        /// recently to form a quorum.
+        /// If true, skips the check that the cluster keeps a quorum. That check requires that a
+        /// majority of the remaining voters have responded recently.
         forced: bool,
     },
 }

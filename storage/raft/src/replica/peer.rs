@@ -10,8 +10,8 @@ use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 use std::collections::BTreeMap;
 
-/// Tracks the other members: the store that each is registered with, and when each last sent a
-/// message.
+/// Tracks the other members: which data directory each is registered with, and when each last sent
+/// a message.
 #[derive(Default)]
 pub(crate) struct Peers {
     known_stores: BTreeMap<u64, StoreId>,
@@ -30,11 +30,12 @@ pub(crate) enum Refusal {
     ForbiddenType,
     WrongReceiver,
     WrongSender,
-    /// The sender's member id is registered with a different store (data directory). The sender
-    /// therefore does not have that member's votes and acknowledged entries.
+    /// The sender uses a different data directory (store) from the one that its member id is
+    /// registered with. It therefore lacks the votes and log entries that this member had promised
+    /// to keep.
     WrongStore,
-    /// The sender is not entitled to send this message: it is a response from a non-member, or a
-    /// request to start an election from a replica that is not the leader.
+    /// The sender is not allowed to send this message. Only a member may send a response, and only
+    /// the leader may ask this replica to start an election.
     Stranger,
     BadEntries,
     BadIndex,
@@ -204,9 +205,9 @@ impl<M: StateMachine> Replica<M> {
         match message.get_msg_type() {
             MessageType::MsgSnapshot => return self.snapshot_offered(message),
             MessageType::MsgHeartbeat if message.term >= self.node.raft.term => {
-                // A heartbeat's commit index never exceeds what this member has acknowledged in
-                // this term. If it is past the end of the log, the disk has lost entries. Stop with
-                // a clear error, because raft-rs would panic.
+                // The commit index in a heartbeat never exceeds the last entry that this member has
+                // acknowledged in this term. So if that index is past the end of our log, our disk
+                // has lost entries. Stop with a clear error, because raft-rs would panic.
                 let last_index = self.node.raft.raft_log.last_index();
                 if message.commit > last_index {
                     return Err(Fatal::RolledBack {
@@ -246,8 +247,9 @@ fn check_term(message: &Message) -> Result<(), Refusal> {
 
 fn check_entries(message: &Message) -> Result<(), Refusal> {
     check_term(message)?;
-    // Reject a previous-entry term of 0. raft-rs also uses term 0 for a missing entry, so it would
-    // match at any index past the end of the log.
+    // Reject the message if it gives 0 as the term of the preceding entry. raft-rs also reports
+    // term 0 for a missing entry. The message would therefore seem to match our log at any index
+    // past its end.
     if message.log_term == 0 {
         return Err(Refusal::BadEntries);
     }

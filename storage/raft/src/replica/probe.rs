@@ -1,5 +1,5 @@
-//! Test helpers that expose a replica's internal state, and decode which state an encoded raft
-//! message promises to be durable.
+//! Test helpers. They expose a replica's internal state, and work out what must be on the sender's
+//! disk before a given raft message may be sent.
 
 use super::Replica;
 use crate::state_machine::StateMachine;
@@ -7,14 +7,14 @@ use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 
 /// The state that must be durable on the sender's disk before it may send a given message. The
-/// simulation checks this as its rule R7.
+/// simulation checks this for outgoing messages, and calls that check R7.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vouched {
     /// The term that the sender must have stored. It is 0 for pre-vote messages, which promise
     /// nothing.
     pub term: u64,
-    /// The member for which the sender must have stored its vote in this term, or 0 if the message
-    /// contains no vote.
+    /// The member that the sender voted for in this term. That vote must be on the sender's disk.
+    /// It is 0 if the message contains no vote.
     pub vote: u64,
     /// The index up to which the sender must have stored the log, or 0 if the message acknowledges
     /// no entries.
@@ -24,8 +24,8 @@ pub struct Vouched {
 // === impl Vouched ===
 
 impl Vouched {
-    /// Returns the state that the encoded message promises to be durable, or `None` if the message
-    /// cannot be decoded.
+    /// Returns the state that must be durable on the sender's disk before it sends this encoded
+    /// message. Returns `None` if the message cannot be decoded.
     pub fn by(bytes: &[u8]) -> Option<Vouched> {
         let mut message = Message::default();
         message.merge_from_bytes(bytes).ok()?;
@@ -101,8 +101,8 @@ impl EntryMark {
 pub enum MessageKind {
     /// A heartbeat from the leader.
     Heartbeat,
-    /// A heartbeat response that carries a read context, and so helps to confirm a linearizable
-    /// read.
+    /// A heartbeat response that helps to confirm a linearizable read. It carries the id (context)
+    /// of that read.
     ReadAnswer,
     /// A request from the leader to append log entries.
     Append,

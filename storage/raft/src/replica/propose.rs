@@ -58,8 +58,8 @@ impl<M: StateMachine> Replica<M> {
             })
             .collect();
         message.set_entries(entries.into());
-        // On a leader, `Ok` means that the entries were appended. The other reasons for a refusal
-        // were checked above, so an error means that too much is uncommitted.
+        // On a leader, `Ok` means that the entries were appended. An error means that too many
+        // bytes are still uncommitted, because all other reasons for a refusal were checked above.
         if self.node.raft.step(message).is_err() {
             group
                 .into_iter()
@@ -67,9 +67,10 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Returns the reason why this replica cannot accept proposals now, or `None` if it can. A
-    /// follower must refuse them here: raft-rs would return `Ok` and forward the proposal to the
-    /// leader, and it could be lost on the way.
+    /// Returns the reason why this replica cannot accept proposals now, or `None` if it can.
+    ///
+    /// A follower must refuse proposals here. Otherwise raft-rs would return `Ok` and forward them
+    /// to the leader, and they could be lost on the way.
     fn why_not_propose(&self) -> Option<DropReason> {
         let role = self.current_role();
         if !role.leads() {

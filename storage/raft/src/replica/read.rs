@@ -1,9 +1,10 @@
-//! Linearizable reads. The leader confirms its leadership with one round of heartbeats to a quorum,
-//! and that round serves all reads that were waiting when it began.
+//! Linearizable reads, which only the leader serves. Before it answers, the leader confirms its
+//! leadership by sending one round of heartbeats to a quorum. One round serves all reads that were
+//! waiting when it began.
 //!
-//! Only the leader serves reads. Each round has a context (an id) that was never used before. If a
-//! context were reused, a delayed acknowledgement from the earlier round could let a deposed leader
-//! answer.
+//! Each round has a context (an id) that was never used before. If a context were reused, a delayed
+//! acknowledgement of the earlier round would count for the new one. A deposed leader could then
+//! answer with stale data.
 
 use super::Replica;
 use super::output::{Output, ReadRefused};
@@ -16,16 +17,15 @@ use std::collections::VecDeque;
 pub(crate) struct Reads {
     /// The ids of the reads that wait for the next round of heartbeats.
     queued: Vec<u64>,
-    /// The heartbeat rounds that have been sent and wait for a quorum's acknowledgement, oldest
-    /// first.
+    /// The heartbeat rounds that have been sent but not yet acknowledged by a quorum, oldest first.
     rounds: VecDeque<Round>,
-    /// The reads that a quorum has confirmed, each group with the log index that must be applied
-    /// before it is answered.
+    /// The reads for which a quorum has confirmed the leadership. Each item holds a log index and
+    /// the ids of the reads that can be answered once that index is applied.
     confirmed: Vec<(u64, Vec<u64>)>,
     /// The number of the last heartbeat round started since this process began.
     counter: u64,
-    /// After a stall of the process, the number of the last round started before it. The leader
-    /// does not serve again until a quorum confirms a later round.
+    /// Set when the process has stalled, to the number of the last heartbeat round that started
+    /// before the stall. The leader serves no requests until a quorum confirms a later round.
     paused_at: Option<u64>,
 }
 
@@ -100,9 +100,9 @@ impl<M: StateMachine> Replica<M> {
         self.node.read_index(self.context(number));
         let seen_after = self.node.raft.pending_read_count() + self.node.raft.ready_read_count();
         self.reads.rounds.push_back(Round { number, ids });
-        // If the count did not change, raft-rs silently dropped the request, as it does until the
-        // leader has committed an entry in its term. Refuse the reads, because they would never be
-        // answered.
+        // If the number of reads in raft-rs did not change, it silently dropped the request. It
+        // does that until the leader has committed an entry in its term. Refuse the reads, because
+        // they would never be answered.
         let reuses = broken!(self.options, ReuseReadContext);
         let forgets = broken!(self.options, ForgetVanishedRead);
         if seen_after == seen_before && !reuses && !forgets {
@@ -166,7 +166,8 @@ impl<M: StateMachine> Replica<M> {
     /// heartbeat rounds can no longer complete.
     pub(super) fn lose_reads(&mut self) {
         let reads = std::mem::take(&mut self.reads);
-        // Keep the counter, because restarting it would reuse a read context within this process.
+        // Keep the counter. Heartbeat rounds are identified by its value, and this process must
+        // never use the same id twice.
         self.reads.counter = reads.counter;
         let waiting = reads
             .rounds

@@ -16,9 +16,11 @@ use raft::{Ready, StateRole};
 // === impl Replica ===
 
 impl<M: StateMachine> Replica<M> {
-    /// Processes `Ready` values until raft-rs has no more, and applies the committed entries. If
-    /// messages or disk writes are waiting in the outbox, returns before applying. An entry can
-    /// take a millisecond to apply, and the other members and the disk can work during that time.
+    /// Processes `Ready` values until raft-rs has no more, and applies the committed entries.
+    ///
+    /// If messages or disk writes are waiting in the outbox, returns without applying, so that the
+    /// caller can start them first. Applying an entry can take a millisecond, and the other members
+    /// and the disk can work during that time.
     pub(super) fn work(&mut self) -> Result<(), Fatal> {
         loop {
             self.process_readies()?;
@@ -41,10 +43,10 @@ impl<M: StateMachine> Replica<M> {
         let mut ready = self.node.ready();
         let number = ready.number();
         let mut messages = ready.take_messages();
-        // Hold back a leader's messages until its term is durable. A sole voter becomes the leader
-        // before its own vote is written. After a crash, it could lead the same term again with
-        // different entries, and a learner could not distinguish them from the entries that it
-        // already has.
+        // Hold back a leader's messages until its term is durable. A cluster's only voter becomes
+        // the leader before its own vote is written. If it crashed then, it could lead the same
+        // term again and create different entries. A learner could not tell those apart from the
+        // entries that it had already received.
         let mut early = Vec::new();
         if !self.term_is_durable() && !broken!(self.options, LeadBeforePersist) {
             std::mem::swap(&mut messages, &mut early);
