@@ -22,8 +22,9 @@ pub enum Policy {
     },
     /// The claim is never deleted automatically. Only an administrator deletes it.
     Never,
-    /// The claim is deleted when its workload is scaled down so far that the claim's ordinal is no
-    /// longer needed. This applies to StatefulSet pods and to slots of claim templates.
+    /// The claim is deleted when its workload is scaled down and no longer needs it. For example,
+    /// "db-3" is deleted when the StatefulSet shrinks to three replicas. This applies to
+    /// StatefulSet pods and to the claims of a claim template.
     OnScaleDown,
 }
 
@@ -67,11 +68,11 @@ stored! {
         pub policy: Policy = 5,
         /// Whether a pod currently uses the claim, and which one.
         pub state: ClaimState = flat,
-        /// The generation of the claim's latest assignment to a pod, or the revision that created
-        /// the claim if there was none. It increases with each new pod.
+        /// Identifies the claim's latest assignment to a pod, and increases with each new pod. If
+        /// the claim never had a pod, this is the revision that created the claim.
         pub generation: Generation = 8,
-        /// Set if something else in the cloud is known to have taken one of the claim's addresses.
-        /// Berth keeps trying to get that address back, and never substitutes another.
+        /// Set if another cloud resource has taken one of the claim's addresses. Berth keeps trying
+        /// to get that address back, and never gives the claim a different one.
         pub lost: Option<Lost> = 40 => bare,
         /// The security groups of the ENI that carries the claim's addresses. If empty, the pod's
         /// PodNetworking rule or the node's pool determines them.
@@ -83,13 +84,17 @@ stored! {
         /// The network in which the claim was last used. Recorded only for claims that are named
         /// after a pod, from cluster version 7 on.
         pub last_use: Option<Arc<LastUse>> = 300 => (hash_last_use),
-        /// The hand-over number, which makes BGP routers prefer the route to the claim's newest
-        /// pod. It is 0 until the vSwitch uses BGP, and then increases with each new pod. See
-        /// [`crate::Ledger::handover`].
+        /// A counter that makes BGP routers prefer the route to the claim's newest pod over routes
+        /// to earlier pods. It is 0 until the vSwitch uses BGP. From then on, it increases with
+        /// each new pod. See [`crate::Ledger::handover`].
         pub handover: u32 = 480 => (hash_handover),
-        /// The parts of the claim's past that its release policy depends on. It is `None` while the
-        /// pod whose ADD created the claim still holds it. For a claim from before cluster version
-        /// 8, it is `None` until there is something to record.
+        /// What the release policy needs to know about the claim's past, such as whether a pod has
+        /// ever used it.
+        ///
+        /// It is `None` in two cases:
+        /// - A pod's ADD created the claim, and that pod still uses it.
+        /// - The claim was created before cluster version 8, and there has been nothing to record
+        ///   since.
         pub life_cycle: Option<Arc<LifeCycle>> = 560 => (hash_life_cycle),
         /// True if an administrator created the claim, rather than a pod's ADD. Recorded only in
         /// cloud vSwitches, from cluster version 8 on.
@@ -122,27 +127,30 @@ fn hash_explicit(row: &Claim, to: &mut Writer<'_>) {
 }
 
 stored! {
-    /// The parts of a claim's past that its release policy depends on. It is reset when the claim
-    /// is transferred to another owner.
+    /// What a release policy needs to know about a claim's past, such as whether a pod has ever
+    /// used the claim. It is reset when the claim is transferred to another owner.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct LifeCycle {
         /// True once a pod has used the claim. Until then, no release policy deletes the claim.
         pub had_holder: bool = 1,
-        /// The ledger time at which the previous pod got the claim, or 0 if unknown. Kubernetes
-        /// state from before this time cannot prove that the pod was deleted.
+        /// The ledger time at which the claim's last pod got the addresses, or 0 if unknown. A view
+        /// of Kubernetes from before this time may not list that pod yet, so it cannot prove that
+        /// the pod was deleted.
         pub bound_at_ms: u64 = 2,
         /// The workload that owns the claim's pod, if that workload gives each of its pods a new
         /// name.
         pub renaming_workload: Option<WorkloadName> = 3,
-        /// True if a recovery re-created the claim with a default policy, and the operator has not
-        /// yet reported which policy the pod requests.
+        /// True if the claim's release policy is only a default, because a recovery had to
+        /// re-create the claim. It is reset once the operator reports which policy the pod
+        /// requests.
         pub is_policy_assumed: bool = 4,
         /// True if a pod used the claim before it was transferred to its current owner.
         pub had_former_owner: bool = 5,
         /// The owners of the previous pod that used the claim, if the operator has reported them.
         pub owners: Option<Owners> = 660 => late,
-        /// The name of the previous pod that used this slot or key claim, unless that name was
-        /// generated and will not recur. Recorded from cluster version 10 on.
+        /// The name of the last pod that used the claim. Recorded only for claims of a template or
+        /// with a key, and from cluster version 10 on. Generated pod names are not recorded,
+        /// because they never recur.
         pub last_pod: Option<PodName> = 835 => (hash_last_pod),
     }
 }
@@ -159,8 +167,9 @@ fn hash_life_cycle(row: &Claim, to: &mut Writer<'_>) {
 }
 
 stored! {
-    /// Records the network in which a pod last used its claim. The claim's name does not identify
-    /// the network, because Multus numbers interfaces by their position.
+    /// Records the network in which a pod last used its claim. The interface in the claim's name
+    /// (such as "net1") does not identify the network, because Multus numbers a pod's interfaces by
+    /// their position.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct LastUse {
         /// The network that the address belongs to.
@@ -190,8 +199,9 @@ fn hash_description(row: &Claim, to: &mut Writer<'_>) {
 }
 
 stored! {
-    /// The state of a live migration of the virtual machine that uses a claim. Of the VM's two
-    /// sandboxes, the claim and its addresses are bound to the one in which the guest runs.
+    /// The state of a live migration of the virtual machine that uses a claim. The VM has two
+    /// sandboxes during a migration. The claim and its addresses are bound to the sandbox in which
+    /// the guest runs.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Migration {
         /// The name of the virtual machine instance.
@@ -200,13 +210,14 @@ stored! {
         /// The sandbox in which the guest is not running: first the migration's target, and
         /// afterwards its source. `None` once one of the two sandboxes has ended.
         pub standby: Option<Arc<AttachmentKey>> = 3,
-        /// The ledger time until which the network interface of an ended sandbox may still exist.
+        /// One of the two sandboxes has ended, but its network interface may still exist until this
+        /// ledger time.
         pub settled_at_ms: u64 = 4,
     }
 }
 
-/// Hashes the migration, if set. It gets its own marker byte to distinguish it from
-/// `security_groups`, which is also hashed only when set.
+/// Hashes `migration`, if set. Both `migration` and `security_groups` are hashed only when set, so
+/// a marker byte is needed to tell them apart.
 fn hash_migration(row: &Claim, to: &mut Writer<'_>) {
     if let Some(migration) = &row.migration {
         to.no_text(220);
@@ -234,8 +245,8 @@ impl Claim {
         matches!(&self.state, ClaimState::Bound { key, .. } if key.container == own.container && key.interface != own.interface)
     }
 
-    /// Returns true if a pod uses the claim or has certainly used it before. Returns false if an
-    /// older row leaves that unclear.
+    /// Returns true if a pod uses the claim now, or is known to have used it. A row from before
+    /// cluster version 8 does not always show this, and the result is then false.
     pub fn had_a_holder(&self) -> bool {
         let ClaimState::Held {
             since_ms,
@@ -247,9 +258,9 @@ impl Claim {
         };
         match &self.life_cycle {
             Some(stored) if !planted::has(Planted::HolderInferred) => stored.had_holder,
-            // The row has no life cycle, so infer the answer. A pod has used the claim if its DEL
-            // started a waiting period, or if the generation has changed. This misses a DEL sent by
-            // an agent, which needs no waiting period.
+            // The row has no `life_cycle`, so infer the answer. A pod has used the claim if a DEL
+            // started a waiting period, or if the generation has changed. A DEL that comes from an
+            // agent starts no waiting period, so this test can miss it.
             _ => settled_at_ms > since_ms || self.generation.0 != self.id.revision().0,
         }
     }
@@ -269,8 +280,9 @@ impl Claim {
         self.life_cycle.is_some() && !self.had_a_holder()
     }
 
-    /// Returns true if the claim should be deleted together with its pod, but its row is too old to
-    /// show whether that pod has ever used it.
+    /// Returns true if it is unknown whether the claim should be deleted along with its pod. Its
+    /// policy is `Delete`, which applies only after a pod has used the claim. But the row was
+    /// written before Berth recorded such use.
     pub fn is_in_doubt(&self) -> bool {
         self.policy == Policy::Delete
             && self.name.pod().is_some()
@@ -297,9 +309,11 @@ impl Claim {
         self.life_cycle.as_ref()?.owners.as_ref()
     }
 
-    /// Records the owners of the pod that used the claim, and for a slot or key claim also the
-    /// pod's name. Generated pod names are omitted, because otherwise every pod restart would
-    /// change the copy of the claims that is stored in Kubernetes.
+    /// Records the owners of the pod that used the claim. For a claim of a template or with a key,
+    /// it also records the pod's name.
+    ///
+    /// Generated pod names are left out. The operator keeps a copy of all claims in Kubernetes, and
+    /// every pod restart would otherwise change that copy.
     pub(crate) fn remember(&mut self, holder: Option<&Arc<Allocation>>, version: ClusterVersion) {
         let is_shared = matches!(
             self.name.identity,
@@ -326,16 +340,15 @@ impl Claim {
         row
     }
 
-    /// Returns the inactive one of the virtual machine's two sandboxes, if a live migration is
-    /// under way.
+    /// During a live migration, returns the sandbox in which the virtual machine is not running.
     pub fn standby(&self) -> Option<&Arc<AttachmentKey>> {
         self.migration.as_ref()?.standby.as_ref()
     }
 }
 
 stored! {
-    /// Records that something else in the cloud took a claim's address while the address was on
-    /// none of Berth's ENIs.
+    /// Records that another cloud resource has taken a claim's address. This can happen while the
+    /// address is on none of Berth's ENIs.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Lost {
         /// The resource that has the address now, as reported by the cloud.

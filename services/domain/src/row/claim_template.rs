@@ -14,8 +14,8 @@ stored! {
     pub struct ClaimTemplate {
         /// The template's unique name.
         pub name: ClaimTemplateName = 1,
-        /// The workload whose pods take the slots, or empty for any workload. No other template of
-        /// the same namespace and vSwitch has the same workload and selector.
+        /// The workload whose pods take the slots, or empty for any workload. Within a namespace
+        /// and vSwitch, each combination of workload and selector has at most one template.
         pub workload: WorkloadName = 2,
         /// The vSwitch that the slots' addresses come from. It cannot be changed.
         pub vswitch: VSwitchId = 3,

@@ -29,14 +29,14 @@ stored! {
         /// The nodes that announce the address to the network. Each takes over when the nodes
         /// before it in the list stop responding.
         pub announcers: Vec<Announcer> = 3,
-        /// Nodes that were replaced as announcers, but have not confirmed that yet. They may still
-        /// announce the address.
+        /// Nodes that were told to stop announcing the address, but have not confirmed that yet.
+        /// They may still be announcing it.
         pub former_announcers: Vec<NodeId> = 4,
-        /// The last revision that revoked a port block or replaced an announcer. A node's
-        /// confirmation counts only if the node has seen this revision.
+        /// The last revision at which a node lost its port block or its role as announcer. A node's
+        /// confirmation that it has stopped counts only if the node has seen this revision.
         pub revoked_at: Revision = 5,
-        /// True if the claim was deleted. Its row is removed once no node has a port block or
-        /// announces the address.
+        /// True if the claim was deleted. The row remains until all nodes have given up their port
+        /// blocks and stopped announcing the address.
         pub is_ending: bool = 6,
     }
 }
@@ -92,8 +92,8 @@ stored! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Announcer {
         pub node: NodeId = 1,
-        /// The hand-over number, which increases with each new announcer so that routers prefer it
-        /// to a dead predecessor. See [`crate::Ledger::handover`].
+        /// A counter that increases with each new announcer. It makes routers prefer the route of
+        /// this node to that of a dead predecessor. See [`crate::Ledger::handover`].
         pub handover: u32 = 2,
     }
 }

@@ -18,12 +18,14 @@ stored! {
         pub vxlan_port: u16 = 2,
         /// The subnets that the node is directly attached to. Needs cluster version 7.
         pub networks: Vec<IpNet> = 3 => late,
-        /// The MAC addresses of the node's interfaces in those subnets, so that other nodes do not
-        /// mistake it for an unknown host. Needs cluster version 8.
+        /// The MAC addresses of the node's interfaces in the subnets in `networks`. Other nodes use
+        /// them to tell this node from unknown hosts on the link. Needs cluster version 8.
         pub macs: Vec<MacAddress> = 4 => (hash_macs),
-        /// Set if another machine may have used the node's first address before. The epoch gives
-        /// the node's tunnel a distinct MAC address. If two nodes have the same address, packets go
-        /// to the node with the higher epoch. Needs cluster version 11.
+        /// Distinguishes this node from another machine that may have used the same tunnel address
+        /// before. `None` if there was no such machine.
+        ///
+        /// The epoch gives the node's tunnel a distinct MAC address. If two nodes have the same IP
+        /// address, packets go to the node with the higher epoch. Needs cluster version 11.
         pub tunnel_epoch: Option<Revision> = 5 => (hash_tunnel_epoch),
     }
 }

@@ -41,19 +41,20 @@ stored! {
         /// serves only pods that need those groups. Never set for a trunk member. See
         /// [`Eni::follows_pool`].
         pub has_own_groups: bool = 43 => (hash_own_groups),
-        /// The instance that the ENI was attached to when it lost its node. A cloud job may detach
-        /// it from that instance.
+        /// The instance that the ENI was attached to when its node was removed from the ledger. The
+        /// ENI may still be attached there, so a cloud job may detach it.
         pub last_instance: Option<NodeIdentity> = 810 => (hash_last_instance),
     }
 }
 
-/// The node ID of an ENI that is attached to no node, and kept for the static addresses on it. No
-/// real node has this ID.
+/// The placeholder node ID of an ENI that belongs to no node. Such an ENI is kept because it
+/// carries static addresses. No real node has this ID.
 pub const NO_NODE: NodeId = NodeId(0);
 
 stored! {
-    /// Records that an earlier detach call may still take effect. If the ENI returned to that
-    /// instance too early, the delayed call could remove it from a running pod.
+    /// Records that an earlier cloud API call to detach the ENI may still take effect. If the ENI
+    /// were attached to the same instance again too early, that delayed call could take it away
+    /// from a running pod.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct LateDetach {
         /// The instance that the call detaches the ENI from, or `None` if it could be any instance.

@@ -10,15 +10,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 stored! {
-    /// The fencing state in a node's row. It is stored in the ledger because the node may fail at
-    /// the same time as the leader.
+    /// The part of a node's row that tracks which pods must be cut off from the network, because
+    /// their static addresses go to other pods. It is stored in the ledger so that it survives if
+    /// the node and the leader fail at the same time.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct Fences {
-        /// The sandboxes that the node must block, oldest first. Each entry outlives its allocation
-        /// until the node's agent has blocked the sandbox.
+        /// The sandboxes that the node must block, oldest first. An entry remains until the node's
+        /// agent has blocked the sandbox, even if the allocation has ended by then.
         pub binds: Vec<FencedBind> = 1,
-        /// The networks in which other nodes could block this node's pods (fencing mode `overlay`),
-        /// as last reported by the agent.
+        /// The networks in which this node's pods send only through VXLAN, as last reported by the
+        /// agent. In these networks, the other nodes can block the pods by dropping their packets
+        /// (fencing mode `overlay`).
         pub tunnelled: Vec<TunnelledNetwork> = 2,
     }
 }
@@ -37,8 +39,8 @@ stored! {
 }
 
 stored! {
-    /// A CNI network and subnet in which a node's pods send packets from their own addresses only
-    /// through VXLAN.
+    /// A CNI network and subnet in which the pods' addresses leave the node only through the VXLAN
+    /// tunnel. Other nodes can therefore block these pods.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct TunnelledNetwork {
         pub network: NetworkName = 1,
@@ -47,12 +49,12 @@ stored! {
 }
 
 impl Fences {
-    /// Returns the fence for the allocation with this generation, if any.
+    /// Returns the entry that blocks the allocation with this generation, if any.
     pub fn of(&self, generation: Generation) -> Option<&FencedBind> {
         self.binds.iter().find(|bind| bind.generation == generation)
     }
 
-    /// Returns the fenced sandboxes whose packets the other nodes drop.
+    /// Returns the blocked sandboxes whose packets the other nodes drop too.
     pub fn by_overlay(&self) -> impl Iterator<Item = &FencedBind> {
         self.binds.iter().filter(|bind| bind.by_overlay)
     }

@@ -5,7 +5,8 @@ use crate::id::{AuthorityKeyId, NodeName, Principal, SerialNumber};
 use crate::stored::stored;
 
 stored! {
-    /// The certificate and revocations of one caller. An identity that has neither has no row.
+    /// The current certificate of one caller, and the caller's revoked certificates. A row exists
+    /// only if there is at least one of the two.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Identity {
         /// The identity's name, including its role, such as "admin/eve". [`Identity::name_of_node`]
@@ -45,8 +46,8 @@ stored! {
         /// Certificates that became valid before this time (in ms since 1970) are revoked. 0
         /// matches none, and [`Revocation::ALL`] matches all.
         pub valid_before_ms: u64 = 2,
-        /// The ledger time by which the revoked certificate has expired, so that the revocation can
-        /// be deleted. If `None`, it is kept forever.
+        /// The ledger time at which the revocation can be deleted, because the revoked certificate
+        /// will have expired by then. If `None`, it is kept forever.
         pub expires_at_ms: Option<u64> = 3,
     }
 }
@@ -71,15 +72,17 @@ impl Identity {
 
 impl Certificate {
     /// Returns the revocation to add when the certificate's node is removed. It covers this
-    /// certificate and all older ones. Using the time of the removal instead would also revoke the
-    /// certificate that a replacement machine may already have.
+    /// certificate and all older ones.
+    ///
+    /// It does not cover everything up to the time of the removal, because a replacement machine
+    /// may already have a newer certificate.
     pub fn revocation(&self, now_ms: u64) -> Revocation {
         let lifetime_ms = self.not_after_ms.checked_sub(self.not_before_ms);
         Revocation {
             serial: self.serial.clone(),
             valid_before_ms: self.not_before_ms,
-            // Keep the revocation for a whole certificate lifetime in ledger time, so that a wrong
-            // wall clock cannot end it early.
+            // Keep the revocation for the certificate's full lifetime, counted from now in ledger
+            // time. That way, a wrong wall clock cannot end it early.
             expires_at_ms: lifetime_ms.map(|ms| now_ms.saturating_add(ms)),
         }
     }

@@ -1,5 +1,6 @@
-//! Cloud jobs. A job is a series of cloud API calls for one ENI, made one step at a time. The
-//! ledger records each step before its call is made, and the result before the next step begins.
+//! Cloud jobs. A job is a series of cloud API calls for one ENI, made one step at a time. Each step
+//! is recorded in the ledger before its call is made. The call's result is recorded before the next
+//! step begins.
 
 use crate::event::Writer;
 use crate::id::*;
@@ -35,23 +36,23 @@ stored! {
         pub began_ms: u64 = 9,
         /// The ledger time at which the current step started.
         pub step_since_ms: u64 = 10,
-        /// The ledger time until which an earlier call of this job with an unknown outcome may
-        /// still take effect. `None` if there is no such call.
+        /// Set if one of the job's calls has an unknown outcome, for example after a timeout. That
+        /// call may still take effect until this ledger time.
         pub doubt_until_ms: Option<u64> = 11,
         /// Why the last call failed, or `None` if no call of this step has failed.
         pub trouble: Option<Cause> = 12,
         /// The claim whose addresses the job moves, or the first of several. `None` if it moves no
         /// static addresses.
         pub claim: Option<ClaimId> = 13 => (hash_claim),
-        /// Static addresses that the job has already released, although a call with an unknown
-        /// outcome may still take effect. That call could remove them from this ENI again, but not
-        /// from any other.
+        /// Static addresses that the job has finished removing from its ENI, while an earlier call
+        /// to remove them may still take effect. They must not return to this ENI yet, because that
+        /// call could remove them again. They can safely move to any other ENI.
         pub left: Vec<IpAddr> = 14 => unhashed,
         /// The node that the job detaches the ENI from. `None` once the ENI is detached, or if
         /// there is no such node or it is unknown.
         pub from: Option<Origin> = 40 => bare,
-        /// A number that distinguishes this job's calls from those of a job with the same ID in
-        /// another cluster, including an earlier cluster with the same name. It is 0 for jobs that
+        /// Makes the idempotency tokens of this job's calls unique. Another cluster, or an earlier
+        /// cluster with the same name, may have a job with the same ID. It is 0 for jobs that
         /// started before cluster version 5.
         pub nonce: u64 = (fixed 160) => unhashed,
     }
@@ -159,9 +160,11 @@ fn hash_claim(row: &Job, to: &mut Writer<'_>) {
 }
 
 impl Job {
-    /// Returns true if deleting the ENI cancels this job. That applies to a job that adds or
-    /// removes addresses and has a call with an unknown outcome. Such a call cannot affect a
-    /// deleted ENI, because ENI IDs are never reused.
+    /// Returns true if deleting the ENI cancels this job. That is the case if the job adds or
+    /// removes addresses, and one of its calls has an unknown outcome.
+    ///
+    /// There is no need to wait for that call. ENI IDs are never reused, so the call has no effect
+    /// once the ENI is deleted.
     pub fn yields_to_deletion(&self) -> bool {
         matches!(self.work, Work::Assign | Work::Unassign) && self.doubt_until_ms.is_some()
     }
@@ -196,8 +199,8 @@ impl Work {
         }
     }
 
-    /// Returns true if the job adds addresses to a node, so that they stay `Reserved` until the
-    /// cloud confirms that. Returns false if the job removes addresses.
+    /// Returns true if the job adds addresses to a node, and false if it removes them. Addresses
+    /// that are being added stay `Reserved` until the cloud confirms them.
     pub fn brings(self) -> bool {
         matches!(self, Self::CreateEni | Self::Assign | Self::MoveEni)
     }

@@ -8,8 +8,9 @@ use crate::id::{ClusterName, Description, Namespace, NetworkName, Reason, TagKey
 use crate::outcome::Refusal;
 use crate::stored::stored;
 
-/// The tag of a vSwitch that was created automatically for a network definition, and grows with
-/// that definition. `berthctl import whereabouts` also sets it.
+/// The tag that marks a vSwitch as created automatically from a CNI network definition. Such a
+/// vSwitch grows when the definition's ranges grow. `berthctl import whereabouts` also sets this
+/// tag.
 pub const MANAGED_TAG: (&str, &str) = ("managed-by", "definition");
 
 stored! {
@@ -29,8 +30,8 @@ stored! {
         pub description: Option<Description> = 250 => (hash_description),
         /// The CNI networks that are restricted to parts of the vSwitch, oldest first.
         pub networks: Vec<NetworkRanges> = 252 => (hash_networks),
-        /// Whether pods that do not request a specific vSwitch get addresses from this one. From
-        /// cluster version 11 on, `None` means that they do.
+        /// Whether this vSwitch serves pods that do not request a specific vSwitch. From cluster
+        /// version 11 on, `None` counts as true.
         pub auto_assign: Option<bool> = 253 => (hash_auto_assign),
     }
 }
@@ -70,9 +71,11 @@ stored! {
 }
 
 impl NetworkRanges {
-    /// Returns true if this entry is an edited version of `old`: it is for the same network, and
-    /// its ranges overlap the old ones or are empty. Definitions with the same name and disjoint
-    /// ranges may belong to different nodes or namespaces.
+    /// Returns true if this entry is an edited version of `old`. That is the case if both are for
+    /// the same network, and the new ranges are empty or overlap the old ones.
+    ///
+    /// The network's name alone is not enough. Different nodes or namespaces may have separate
+    /// definitions with the same name and disjoint ranges.
     pub fn replaces(&self, old: &Self) -> bool {
         let overlaps = |own: &AddressRange| old.ranges.iter().any(|its| its.overlaps(own));
         (&self.cluster, &self.network) == (&old.cluster, &old.network)

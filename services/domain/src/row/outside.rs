@@ -19,8 +19,8 @@ stored! {
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct Outside {
         /// Whether traffic that leaves the cluster is masqueraded to the node's address. If `None`,
-        /// an announced vSwitch is not masqueraded, and other vSwitches follow the CNI
-        /// configuration.
+        /// traffic is not masqueraded when `announce` is set. Otherwise the CNI configuration
+        /// decides.
         pub masquerade: Option<bool> = 1,
         /// The destinations for which traffic is never masqueraded. The ledger stores them sorted.
         pub exempt: Vec<IpNet> = 2,
@@ -105,10 +105,13 @@ impl Outside {
 }
 
 impl VSwitch {
-    /// Returns true if nodes may pre-allocate (keep warm) addresses of this vSwitch. They may not
-    /// if pods must request the vSwitch explicitly, or if it is announced on the link. A node
-    /// routes a warm address before probing it, which would cut off a host on the link that already
-    /// has that address.
+    /// Returns true if nodes may pre-allocate (keep warm) addresses of this vSwitch.
+    ///
+    /// That is not allowed in two cases:
+    /// - Pods must request the vSwitch explicitly.
+    /// - The addresses are announced on the link. A node adds a route for a warm address without
+    ///   probing it first. That route would cut off any host on the link that already has the
+    ///   address.
     pub fn is_kept_warm<'a>(
         &self,
         version: ClusterVersion,
@@ -117,11 +120,12 @@ impl VSwitch {
         self.outside.announce != Announce::Link && !self.is_opt_in(version, zone)
     }
 
-    /// Returns true if only pods that request this vSwitch explicitly get its addresses. `zone`
-    /// lists all vSwitches that the node can use, including this one.
+    /// Returns true if a pod gets addresses from this vSwitch only when it requests the vSwitch
+    /// explicitly. `zone` lists all vSwitches that the node can use, including this one.
     ///
-    /// Before cluster version 11, the setting is not stored. It is then assumed for every announced
-    /// vSwitch that does not look like the main pod network.
+    /// Before cluster version 11, this setting is not stored, so it is inferred. It applies if the
+    /// vSwitch's addresses are announced, and another vSwitch is more likely to be the main pod
+    /// network.
     pub fn is_opt_in<'a>(
         &self,
         version: ClusterVersion,

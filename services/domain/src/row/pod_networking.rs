@@ -43,8 +43,9 @@ stored! {
 }
 
 stored! {
-    /// Selects pods by their own labels and those of their namespace. A pod must match every
-    /// selector that is set. If none is set and `match_all` is false, no pod is selected.
+    /// Selects pods by their own labels and by their namespace's labels. A pod must match every
+    /// selector that is set. If neither selector is set, `match_all` decides between all pods and
+    /// no pods.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct PodSelector {
         /// The selector for the pod's own labels.

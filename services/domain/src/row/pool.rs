@@ -34,7 +34,7 @@ stored! {
         /// deleted once they are unused.
         pub blocked: Vec<EniId> = 10,
         /// The tags that the pool's ENIs must have, sorted, with unique keys. New ENIs get these
-        /// tags, and Berth does not touch other ENIs that lack them.
+        /// tags. Berth leaves existing ENIs alone if they lack the tags.
         pub eni_tags: Vec<Tag> = 12,
         /// True if the nodes use an accelerated data path (DataPath V2 or IPVLAN). Not allowed in
         /// exclusive mode.
@@ -54,12 +54,12 @@ pub struct IdleSettings {
     pub min: u32,
     /// The maximum number of warm addresses.
     pub max: u32,
-    /// The number of addresses, including those in use, that a new node gets once before `min` and
-    /// `max` apply. It may exceed `max`. A new leader skips this warm-up for nodes that already
-    /// have ENIs.
+    /// How many addresses a new node gets at first, including those in use. This may exceed `max`,
+    /// because `min` and `max` apply only after this warm-up. A new leader skips the warm-up for
+    /// nodes that already have ENIs.
     pub warm_up: u32,
-    /// How long a warm address above `min` may stay unused before it is returned. If 0, only
-    /// addresses above `max` are returned.
+    /// How long a warm address may stay unused before it is returned, as long as the node has more
+    /// than `min`. If 0, addresses are returned only when the node has more than `max`.
     pub reclaim_after_ms: u64,
     /// How many addresses are returned in one batch, or 0 for all at once.
     pub reclaim_batch: u32,
@@ -135,9 +135,9 @@ impl Field for IdleSettings {
 // === impl NodePool ===
 
 impl NodePool {
-    /// Returns the security groups that this node's ENIs should have, sorted. If the pool has none,
-    /// these are the groups of the node's instance, which are empty until the cloud has reported
-    /// them.
+    /// Returns the security groups that this node's ENIs should have, sorted. If the pool specifies
+    /// no groups, the node's cloud instance provides them. In that case, the list is empty until
+    /// the cloud has reported the instance's groups.
     pub fn groups_of<'a>(&'a self, node: &'a Node) -> &'a [SecurityGroup] {
         match self.security_groups.is_empty() {
             true => &node.security_groups,

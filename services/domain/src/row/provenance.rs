@@ -1,8 +1,9 @@
-//! Records whether an allocation follows the `ipam` settings in its network's definition.
-//! Allocations that do not follow them identify networks that existed before an upgrade.
+//! Records whether an allocation follows the `ipam` settings in its network's definition. Older
+//! releases ignored those settings. So an allocation that does not follow them shows that its
+//! network was in use before the upgrade.
 //!
-//! The answer is encoded in the last bytes of `Allocation::parameters`, so that the ledger's most
-//! numerous row does not grow.
+//! This information is encoded in the last bytes of `Allocation::parameters`. A separate field
+//! would enlarge every allocation, and they are the ledger's most numerous rows.
 
 use super::{Allocation, BOUND_AHEAD, UNKNOWN_PARAMETERS};
 
@@ -13,8 +14,8 @@ const MARK: [u8; 6] = *b"ipam/1";
 pub enum Provenance {
     /// The ADD honoured all `ipam` settings. Recorded from cluster version 7 on.
     Defined,
-    /// The allocation predates cluster version 7, its network had no such settings, or it was
-    /// exempted from them.
+    /// The ADD did not apply any `ipam` settings. Either it came before cluster version 7, or its
+    /// network had no such settings or was exempt from them.
     Legacy,
     /// No ADD requested the allocation. It was imported, recovered, or created in advance together
     /// with another interface.
