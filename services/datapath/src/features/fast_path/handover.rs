@@ -14,16 +14,18 @@ use super::tracking::Entries;
 use crate::Error;
 use crate::kernel::conntrack::{TCP, UDP};
 
-/// Runs `switch`, which takes the flows selected by `leaves` off the fast path. Creates conntrack
-/// entries for those flows before and after the switch, and then deletes the flows from the eBPF
-/// maps.
+/// Runs `switch`, which takes some flows off the fast path, and hands those flows over to
+/// conntrack. `leaves` selects the flows.
+///
+/// Conntrack entries are created both before and after the switch. Finally, the flows are deleted
+/// from the eBPF maps.
 pub fn around<T>(
     folder: &Path,
     leaves: impl Fn(&FlowKey, &FlowValue) -> bool,
     switch: impl FnOnce() -> T,
 ) -> T {
-    // Maps each selected flow to whether it has been copied to conntrack. A flow that is still
-    // pending in the first pass may be fast by the second.
+    // Records for each selected flow whether it has been copied to conntrack. A flow may need no
+    // copy in the first pass, but reach the fast path before the second pass.
     let mut seen = BTreeMap::<FlowKey, bool>::new();
     let mut copy_new = || {
         let mut entries = Entries::open(folder)?;
@@ -51,9 +53,12 @@ pub fn around<T>(
     switched
 }
 
-/// Processes the requests that the eBPF programs have queued in the map `handovers`. A fast
-/// connection is handed over to conntrack, and a confirmed candidate is moved to the fast path. A
-/// failed request does not stop the others.
+/// Processes the requests that the eBPF programs have queued in the map `handovers`. Each request
+/// names a connection:
+/// - A connection on the fast path is handed over to conntrack.
+/// - A connection that is ready to join the fast path is moved there.
+///
+/// A failed request does not stop the others.
 pub fn serve_handovers(bpf_dir: &Path) -> Result<(), Error> {
     let folder = &super::folder(bpf_dir);
     let mut requests = HANDOVERS.open(folder)?;
@@ -74,9 +79,10 @@ pub fn serve_handovers(bpf_dir: &Path) -> Result<(), Error> {
     outcome
 }
 
-/// Returns true if a flow needs a conntrack entry when it leaves the fast path. An unanswered TCP
-/// connection does not: conntrack has seen all its packets, and must still treat a retransmitted
-/// SYN as a new connection.
+/// Returns true if a flow needs a new conntrack entry when it leaves the fast path.
+///
+/// A TCP connection that has had no reply needs none. Conntrack has already seen all of its
+/// packets, and must still treat a retransmitted SYN as a new connection.
 fn needs_entry(key: &FlowKey, flow: &FlowValue) -> bool {
     let protocol = key.request(flow).protocol;
     flow.is_fast_and_open(now_seconds())

@@ -14,9 +14,10 @@ use crate::kernel::tc::{CLSACT, Side};
 use crate::kernel::{ChangedLinks, Kernel, Link, setting};
 use crate::{Error, Limit};
 
-/// How long to wait before attaching the eBPF programs to a new pod's veth. The chained CNI plugin
-/// `bandwidth` runs after Berth's ADD. The delay lets it install its limit first, so that the limit
-/// applies from the first packet.
+/// How long to wait before attaching the eBPF programs to a new pod's veth.
+///
+/// The chained CNI plugin `bandwidth` runs after Berth's ADD. The delay gives that plugin time to
+/// install its rate limit, so that no packet bypasses the limit.
 pub const HOOK_PODS_AFTER: Duration = Duration::from_secs(1);
 /// The time after which the kubelet abandons a sandbox whose CNI plugins are still running. No
 /// chained plugin will change the pod's veth after that.
@@ -91,9 +92,11 @@ impl Hooks {
         self.first_seen.entry(veth).or_insert_with(Instant::now);
     }
 
-    /// Replaces the programs in Berth's existing tc egress filters with the current one. This must
-    /// run before any other program is attached. An earlier release's egress program would mistake
-    /// the new programs' fast packets for packets from the network stack, and would end their
+    /// Upgrades Berth's existing tc egress filters to the current eBPF program. This must run
+    /// before any other program is attached.
+    ///
+    /// Otherwise, an egress program from an earlier release would see packets that the new programs
+    /// have redirected. It would assume that they came from the network stack, and would end their
     /// flows.
     pub fn replace_egress_filters(&self, kernel: &mut Kernel) -> Result<(), Error> {
         for link in clsact::links(kernel)? {
@@ -199,8 +202,8 @@ impl Hooks {
             Err(reason) => tracing::debug!(%reason, "cannot use tcx; using clsact"),
         }
         // Without tcx we need the `clsact` qdisc, but the `bandwidth` CNI plugin fails if that
-        // qdisc exists. So wait until a new pod has traffic. Containers start only after all
-        // plugins have run, so traffic proves that `bandwidth` will not run any more.
+        // qdisc exists. So wait until a new pod has traffic. Containers start only after all CNI
+        // plugins have run, so traffic proves that `bandwidth` has had its turn.
         if seen.has_qdisc("ingress") || is_new_pod && age < SANDBOX_TIMEOUT && !has_traffic() {
             return Ok(false);
         }
@@ -219,8 +222,8 @@ impl Hooks {
         role: Role,
     ) -> Result<(), Error> {
         for side in Side::BOTH {
-            // Records for each attached program, in execution order, whether it belongs to other
-            // software than Berth.
+            // One element for each attached program, in execution order. It is true if the program
+            // is not Berth's.
             let mut is_foreign = Vec::new();
             if self.tcx.is_attached(seen.link.index, role) {
                 let own = self.program(role, side).id;
@@ -245,9 +248,10 @@ impl Hooks {
         Ok(())
     }
 
-    /// Detaches outdated programs from interfaces that no pod uses any more. Filters added by this
-    /// agent process may stay. Filters from an earlier process are removed, because they may read
-    /// maps that are no longer updated.
+    /// Detaches outdated eBPF programs from interfaces that no pod uses any more.
+    ///
+    /// A tc filter that an earlier agent process added is removed, because it may read maps that
+    /// are no longer updated. A filter that this process added may stay.
     pub fn remove_outdated(&self, kernel: &mut Kernel) -> Result<(), Error> {
         self.tcx.retain(&self.roles);
         let current = [self.from_pod.id, self.from_link.id];

@@ -13,8 +13,8 @@ use crate::kernel::bpf::read_name;
 use crate::kernel::nftables::Nftables;
 use crate::{Denials, Error};
 
-/// The metric label and the description of each value of `enum verdict` in `bpf/maps.h`, in the
-/// same order. A verdict is what the eBPF programs did with a packet.
+/// A metric label and a description for each thing that the eBPF programs can do with a packet. The
+/// order matches `enum verdict` in `bpf/maps.h`.
 const VERDICTS: [(&str, &str); 12] = [
     ("to_pod", "fast path: delivered to a pod"),
     ("to_link", "fast path: sent through the uplink or an ENI"),

@@ -19,8 +19,10 @@ pub enum Protocol {
     Ping,
 }
 
-/// A class of flows that must stay off the fast path. A flow matches if it uses `protocol`, either
-/// of its addresses is in `network`, and either of its ports equals `port`.
+/// A class of flows that must stay off the fast path. A flow matches if all of these are true:
+/// - It uses `protocol`.
+/// - Its source or destination address is in `network`.
+/// - Its source or destination port equals `port`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Exception {
     /// The port to match, or `None` to match any port.
@@ -75,8 +77,10 @@ pub enum Traffic {
     Pods(IpNet),
     /// The pods whose packets cross the interface with this index use ordinary kernel routing.
     Link(u32),
-    /// Only the matching flows use ordinary kernel routing. This value represents all such
-    /// exceptions in reports. The full list is in a separate eBPF map.
+    /// Only the flows that match this exception use ordinary kernel routing.
+    ///
+    /// There may be more exceptions, and this one is the example that is shown in reports. The full
+    /// list is in the eBPF map `exceptions`.
     Flows(Exception),
     /// The kernel's VXLAN driver encapsulates and decapsulates overlay packets instead of the eBPF
     /// programs, so the outer packets pass through the node's network stack.
@@ -88,8 +92,8 @@ pub enum Traffic {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Limit {
     pub traffic: Traffic,
-    /// The explanation for the user, worded to follow "because". It names the setting and then,
-    /// after a semicolon, the remedy.
+    /// The cause, as shown to the user after the word "because". The text names the responsible
+    /// setting, followed by a semicolon and the remedy.
     pub cause: String,
 }
 
@@ -105,8 +109,8 @@ pub enum Source {
 pub struct Limits(BTreeMap<Source, Vec<Limit>>);
 
 impl Limit {
-    /// Creates a restriction caused by a node setting that may be intentional. The message suggests
-    /// undoing the setting only if it is not.
+    /// Creates a fast-path restriction that is caused by a setting on the node. The setting may be
+    /// deliberate, so the message says "if that is not intended, undo it".
     pub fn to_obey(traffic: Traffic, setting: &str) -> Self {
         let cause = format!("{setting}; if that is not intended, undo it, and full speed returns");
         Self { traffic, cause }

@@ -1,5 +1,5 @@
-//! Decides whether settings that other software has made on an interface would be bypassed by
-//! fast-path packets. This module does no I/O.
+//! Detects interface settings that other software has made and that fast-path packets would bypass,
+//! such as a qdisc or a tc filter. This module does no I/O.
 
 use crate::kernel::Link;
 use crate::kernel::tc::CLSACT;
@@ -7,17 +7,19 @@ use crate::{Limit, Mac, Traffic};
 
 /// The qdiscs that never delay or drop a packet, so bypassing them changes nothing.
 const PLAIN_QDISCS: [&str; 3] = ["noqueue", "noop", CLSACT];
-/// The usual maximum MTU of a veth. The driver reports a lower maximum while the other end has an
-/// XDP program, which is how such a program is detected.
+/// The usual maximum MTU of a veth. The driver reports a lower maximum while the veth's other end
+/// has an XDP program. Berth uses this to detect such a program.
 const VETH_MAX_MTU: u32 = 65_535;
 
 /// The purpose of an interface in the fast path. If an interface has two roles, the one declared
 /// later applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// The uplink of a node whose pods use shared ENIs. It carries no fast-path packets. The
-    /// programs are still attached, so that NodePort connections arriving here are not translated
-    /// to ports that fast connections use.
+    /// The uplink of a node whose pods use shared ENIs. It carries no fast-path packets.
+    ///
+    /// The eBPF programs are attached to it anyway, because NodePort connections arrive here. The
+    /// programs keep NAT from giving such a connection a port that a fast-path connection already
+    /// uses.
     Watched,
     /// An uplink that carries pod traffic only inside VXLAN packets.
     Underlay,
@@ -39,8 +41,8 @@ pub struct Observed {
     /// the same for egress.
     pub has_ingress_filter: bool,
     pub has_egress_filter: bool,
-    /// True if another program's egress filter runs before Berth's. That filter would see Berth's
-    /// packet mark, and could keep packets from reaching Berth's program.
+    /// True if an egress filter of other software runs before Berth's eBPF program. That filter
+    /// would see Berth's packet mark, and could keep packets from reaching Berth's program.
     pub is_preceded: bool,
     pub missing_offload: Option<&'static str>,
     /// The size of the largest packet that the node forwards through this interface, for IPv4 and
@@ -64,9 +66,11 @@ impl Observed {
         self.link.mac != Mac::default()
     }
 
-    /// Returns true if the eBPF programs are attached and, for a pod's veth, no qdisc shapes its
-    /// traffic. New and shaped pods use ordinary routing by design, so this is not reported as a
-    /// problem.
+    /// Returns true if the eBPF programs are attached to the interface. A pod's veth must also be
+    /// free of qdiscs that shape its traffic.
+    ///
+    /// A pod that is new or has a bandwidth limit is meant to use ordinary routing. So a veth that
+    /// is not ready is not reported as a problem.
     pub fn is_ready(&self, role: Role) -> bool {
         self.has_hooks && (role != Role::Pod || self.shaper().is_none())
     }
@@ -90,8 +94,11 @@ impl Observed {
         }
     }
 
-    /// Describes an interface setting that keeps the tc programs from working correctly, if there
-    /// is one. Such a setting matters even for packets that do pass through the interface's driver.
+    /// Looks for an interface setting that keeps the tc programs from working correctly, and
+    /// returns a description of it.
+    ///
+    /// Some other settings matter only when the fast path skips the interface's driver. The
+    /// settings checked here matter for every fast-path packet.
     fn at_hooks(&self) -> Option<String> {
         let setting = if !self.is_ethernet() {
             "is no Ethernet interface"

@@ -60,9 +60,10 @@ pub struct PolicyMaps {
 }
 
 impl Lists {
-    /// Adds a list of policy rules and returns its ID, or 0 if `list` is `None`. The ID is a hash
-    /// of the content, so pods with the same rules share a list, and a list never changes while it
-    /// is in use.
+    /// Adds a list of policy rules and returns its ID, or 0 if `list` is `None`.
+    ///
+    /// The ID is a hash of the list's content. So pods with the same rules share one list, and a
+    /// list never changes while it is in use.
     pub fn add(&mut self, policies: &Policies, list: Option<&Rules>) -> u64 {
         let Some(list) = list else {
             return 0;
@@ -177,8 +178,10 @@ impl PolicyMaps {
     }
 
     /// Updates the pod sets in the eBPF maps, and adds new rule lists and IP blocks. Returns true
-    /// if anything changed. It fails only if a set member cannot be removed. A failed insertion
-    /// just clears `is_complete`.
+    /// if anything changed.
+    ///
+    /// Returns an error only if a set member cannot be removed. If an insertion fails,
+    /// `is_complete` is set to false instead.
     pub fn add(&mut self, lists: &Lists) -> Result<bool, Error> {
         self.is_complete = !lists.is_truncated;
         let mut has_changed = false;

@@ -1,5 +1,6 @@
-//! Builds the nftables chain that marks SYN packets whose connections must stay off the fast path.
-//! The function `reuses_entry` in `bpf/connections.h` reads the mark. This module does no I/O.
+//! Builds the nftables chain that marks certain SYN packets, to keep their connections off the fast
+//! path. The function `reuses_entry` in `bpf/connections.h` reads the mark. This module does no
+//! I/O.
 
 use crate::host::bridged::Bridges;
 use crate::kernel::conntrack::TCP;
@@ -16,11 +17,10 @@ const TCP_FLAGS: Field = Field::Transport {
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 
-/// Builds the chain that marks pods' SYN packets if conntrack treats them as part of an earlier
-/// connection. Marked connections stay off the fast path.
-///
-/// The chain also marks DNAT connections that come from a bridge. `br_netfilter` translates them
-/// before the eBPF programs see them, so the programs could not detect the translation.
+/// Builds the chain that marks connections to keep them off the fast path. It marks two kinds:
+/// - A pod's connection whose SYN conntrack treats as part of an earlier connection.
+/// - A connection that comes from a bridge and was translated by DNAT. `br_netfilter` translates it
+///   before the eBPF programs see it, so the programs cannot detect the translation themselves.
 pub fn chain(veths: &[&str], bridges: &Bridges) -> Chain {
     let is_syn = Step::Compare {
         field: TCP_FLAGS,

@@ -1,9 +1,11 @@
 //! Detects whether the kernel would route pod traffic differently from the eBPF fast path, for
 //! example into an encrypted tunnel.
 //!
-//! There is no way to find out whether an interface encrypts, or which packets netfilter will mark.
-//! So any route through another interface counts as a difference, and every mark that a routing
-//! rule matches is assumed to occur.
+//! The check makes two cautious assumptions:
+//! - We cannot tell whether an interface encrypts. So any route through another interface counts as
+//!   a difference.
+//! - We cannot tell which packets netfilter will mark. So if a routing rule matches a mark, we
+//!   assume that some packets have that mark.
 
 mod rules;
 pub mod tunnel;
@@ -97,9 +99,10 @@ impl FastTraffic {
             return Ok(None);
         };
         let limit = tunnel.limit(kernel, &rules, &policies)?;
-        // If the kernel's VXLAN driver has to be used, lower the pods' MTU to fit the routes to
-        // other nodes. The driver fragments an oversized packet that eBPF redirects to it. The
-        // sender learns the MTU only if the packet goes through the network stack.
+        // If the kernel's VXLAN driver has to be used, limit the size of fast-path packets to what
+        // fits the routes to other nodes. The driver would fragment a larger packet that eBPF
+        // redirects to it. Such a packet must go through the network stack instead, which tells the
+        // sender the MTU.
         if limit.is_some()
             && let Some(mtu) = tunnel.inner_mtu(kernel)?
         {
@@ -119,9 +122,11 @@ impl FastTraffic {
             && !is_own_address(kernel, policy.to)
     }
 
-    /// Checks whether a routing rule diverts the pods' own (not encapsulated) packets, and returns
-    /// an explanation if it does. There are too many destinations to look up individually, so this
-    /// reads the rule's whole routing table.
+    /// Checks whether a routing rule diverts pod packets before any encapsulation, and returns an
+    /// explanation if it does.
+    ///
+    /// There are too many destinations to look up one by one, so this reads the rule's whole
+    /// routing table.
     fn of_rule(
         &self,
         kernel: &mut Kernel,

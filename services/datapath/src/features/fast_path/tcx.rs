@@ -32,9 +32,11 @@ impl Tcx {
         }
     }
 
-    /// Returns the directory for an interface's pinned attachments. Only a pod's veth gets a purely
-    /// numeric name. Release 0.4.0 uses tcx only on veths, and after a rollback to that release it
-    /// removes the directories with other names.
+    /// Returns the directory for an interface's pinned attachments.
+    ///
+    /// The directory's name is a plain number only for a pod's veth. This supports a rollback to
+    /// release 0.4.0, which uses tcx only on veths. That release removes all directories with other
+    /// names, and so detaches the programs from the other interfaces.
     fn pins(&self, link: u32, role: Role) -> PathBuf {
         let prefix = if role == Role::Pod { "" } else { "outside-" };
         self.folder.join(format!("{prefix}{link}"))
@@ -72,8 +74,9 @@ impl Tcx {
         attached.during(format_args!("attach the eBPF program {}", wanted.name))
     }
 
-    /// Removes the pinned attachments of all interfaces that are not in `used`. A pin remains even
-    /// after its interface is deleted. If a removal fails, the next call tries again.
+    /// Removes the pinned attachments of all interfaces that are not in `used`. This is needed
+    /// because deleting an interface does not remove its pins. If a removal fails, the next call
+    /// tries again.
     pub fn retain(&self, used: &BTreeMap<u32, Role>) {
         let used = BTreeSet::from_iter(used.iter().map(|(link, role)| self.pins(*link, *role)));
         for entry in fs::read_dir(&self.folder).into_iter().flatten().flatten() {

@@ -1,5 +1,5 @@
-//! Models the packets that bypass netfilter on the fast path, and works out which of them netfilter
-//! rules may affect. Those packets must not bypass it. This module does no I/O.
+//! Works out which fast-path packets the node's netfilter rules may affect. The fast path bypasses
+//! netfilter, so those packets must be kept off it. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,11 +14,13 @@ use crate::host::rules::model::{BaseChain, ESTABLISHED, Field, Hook, LOCAL, NEW,
 use crate::host::rules::values::Values;
 use crate::model::settings::overlap;
 
-/// The maximum number of ports to list individually when a netfilter rule affects some traffic. If
-/// the rule matches more ports, all ports are excluded from the fast path.
+/// If a netfilter rule affects only some ports, just those ports are excluded from the fast path.
+/// This is the limit on their number. If the rule matches more ports than this, all ports are
+/// excluded.
 const PORTS_MAX: u128 = 64;
-/// The maximum number of networks to list individually when a netfilter rule affects some traffic.
-/// If the rule matches more networks, the pods' whole subnet is excluded from the fast path.
+/// If a netfilter rule affects only some networks, just those networks are excluded from the fast
+/// path. This is the limit on their number. If the rule matches more networks than this, the pods'
+/// whole subnet is excluded.
 const NETWORKS_MAX: usize = 256;
 const FIN: u8 = 1;
 const SYN: u8 = 2;
@@ -127,9 +129,11 @@ impl Unproven {
         Ok(())
     }
 
-    /// Records that a netfilter rule may affect `packets`, by adding fast-path exceptions that
-    /// cover them. An exception applies to both directions, so it is enough to list the addresses
-    /// of one end and the ports of one end.
+    /// Keeps `packets` off the fast path, because a netfilter rule may affect them. It does so by
+    /// adding exceptions that cover the packets.
+    ///
+    /// An exception applies to both directions of a flow. So it only needs to name the addresses of
+    /// one end, and the ports of one end.
     fn add(&mut self, group: &Group, protocol: Protocol, packets: &Packets, cause: &str) {
         let networks = group.narrow_end(packets);
         if networks.is_none()
@@ -151,9 +155,9 @@ impl Unproven {
                 .map(|port| Some(port as u16))
                 .collect()
         });
-        // Detailed exceptions may use a quarter of the eBPF map. Beyond that, exclude the whole
-        // subnet. The remaining space is for exceptions that cover whole subnets or pods, and for
-        // old entries during an update.
+        // Exceptions for individual ports and networks may fill a quarter of the eBPF map. Beyond
+        // that, exclude the whole subnet instead. The rest of the map is needed for exceptions that
+        // cover whole subnets or pods, and for old entries during an update.
         if self.flows.len() + networks.len() * ports.len() > EXCEPTIONS_MAX / 4 {
             networks = vec![group.subnet];
             ports = vec![None];
@@ -171,9 +175,11 @@ impl Unproven {
         }
     }
 
-    /// Returns the broadest exception, which is the one to report to the user. Exceptions that only
-    /// concern hosts outside the cluster, such as those caused by Docker's rules for its
-    /// containers, are not reported.
+    /// Returns the exception that keeps the most traffic off the fast path, so that it can be
+    /// reported to the user.
+    ///
+    /// Exceptions that only concern hosts outside the cluster are ignored. For example, Docker's
+    /// rules for its own containers cause such exceptions.
     pub(crate) fn widest(&self, groups: &BTreeSet<Group>) -> Option<(&Exception, &String)> {
         let subnets = || {
             groups
@@ -245,8 +251,11 @@ fn between(packets: &Packets, from: &End, to: &End) -> Packets {
 }
 
 impl Group {
-    /// Restricts `packets` to this group's traffic, and returns one class for each direction. A
-    /// peer may also be a pod on this node, so the peers' interfaces include the pods' veths.
+    /// Restricts `packets` to this group's traffic. Returns the packets that the pods send,
+    /// followed by the packets that they receive.
+    ///
+    /// The other end may also be a pod on this node, so its possible interfaces include the pods'
+    /// veths.
     fn ways(&self, packets: &Packets) -> [Packets; 2] {
         let pods = End {
             addresses: Values::of_networks([self.subnet]),
@@ -264,9 +273,10 @@ impl Group {
         ]
     }
 
-    /// Returns the source or destination networks of `packets`, whichever covers fewer of the
-    /// group's pods. Returns `None` if both cover all the pods, or if there are too many networks
-    /// to list.
+    /// Chooses the networks that an exception for `packets` should name. These are either the
+    /// source networks or the destination networks, whichever include fewer of the group's pods.
+    ///
+    /// Returns `None` if both include all the pods, or if there are too many networks to list.
     fn narrow_end(&self, packets: &Packets) -> Option<Vec<IpNet>> {
         let pods = Values::of_networks([self.subnet]);
         let ends = [Field::Source, Field::Destination].map(|field| packets.get(field));

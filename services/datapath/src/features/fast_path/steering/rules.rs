@@ -1,5 +1,5 @@
-//! Decides which of other programs' routing rules and routes may apply to a pod's packets. If in
-//! doubt, it assumes that they apply. This module does no I/O.
+//! Decides whether a routing rule or route that another program has installed may apply to a pod's
+//! packets. If in doubt, it assumes that the rule or route applies. This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -32,8 +32,8 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// Returns the routing rules that may look up a table for these packets, or reject them, before
-    /// Berth's own route is reached.
+    /// Returns the routing rules that may handle these packets before Berth's own route is reached.
+    /// Such a rule either looks the packets up in a routing table or rejects them.
     pub fn earlier_rules<'a>(&self, rules: &'a [ForeignRule]) -> Vec<&'a ForeignRule> {
         let (mut earlier, mut jumps_to) = (Vec::new(), 0);
         for rule in rules.iter().filter(|rule| self.may_match(rule)) {
@@ -44,9 +44,9 @@ impl Scope {
                 break;
             }
             if rule.sends_all_to_main() && self.is_to_pods() && jumps_to <= rule.priority {
-                // This rule sends everything to the main table, so it matters only if the main
-                // table routes these packets. The overlay is not affected, because it repeats its
-                // own rules ahead of such a rule.
+                // This rule sends all packets to the main table. That matters only if Berth's route
+                // for these packets is in the main table too. The overlay is not affected, because
+                // it inserts copies of its own rules ahead of such a rule.
                 earlier.extend(self.priority.is_none().then_some(rule));
                 break;
             }
@@ -61,8 +61,9 @@ impl Scope {
         earlier
     }
 
-    /// Returns Berth's own table lookups for these packets as [`ForeignRule`] values, so that they
-    /// can be checked like other programs' rules.
+    /// Describes how Berth's own routing tables are looked up for these packets, in the form of
+    /// [`ForeignRule`] values. This lets the caller check Berth's tables in the same way as those
+    /// of other programs.
     pub fn own_rules(&self) -> Vec<ForeignRule> {
         let lookup = |table: &u32| ForeignRule {
             priority: self.priority.unwrap_or_default(),
@@ -74,12 +75,12 @@ impl Scope {
         self.tables.iter().map(lookup).collect()
     }
 
-    /// Returns true if `route`, which leads through the uplink or an ENI, uses a different
-    /// interface or next hop than the fast path would.
+    /// Returns true if `route` uses a different interface or next hop than the fast path would.
+    /// Call this only for routes through the uplink or an ENI.
     pub fn is_detour(&self, rule: &ForeignRule, route: &ForeignRoute) -> bool {
         // Two kinds of rule are harmless. A rule that requires a mark never matches, because
-        // fast-path packets are unmarked. Terway's rule for a single pod only finds that pod's own
-        // route.
+        // fast-path packets have no mark. And a rule that Terway (the previous CNI plugin) added
+        // for a single pod only leads to that pod's own route.
         let needs_mark = rule.mark.value != 0 && !rule.is_inverted;
         let is_terways = rule.priority == TO_POD
             && rule.action == Action::Lookup(MAIN)
@@ -126,8 +127,9 @@ impl Scope {
     }
 }
 
-/// Returns sample packet marks for route lookups. For each IPv4 routing rule that tests the mark,
-/// the result has a mark that the rule treats differently from an unmarked packet.
+/// Returns packet marks to try in route lookups. There is one for each IPv4 routing rule that tests
+/// the mark. Each mark is chosen so that its rule treats a packet with that mark differently from
+/// an unmarked packet.
 pub fn marks(rules: &[ForeignRule]) -> BTreeSet<u32> {
     let marked = rules
         .iter()

@@ -1,5 +1,6 @@
-//! Checks whether the VXLAN packets that the eBPF programs build and parse would be treated the
-//! same as those of the kernel's VXLAN driver.
+//! The eBPF programs can add and remove VXLAN headers themselves, instead of using the kernel's
+//! VXLAN driver. This module checks that the node's routes, IPsec policies and sysctls would give
+//! the same result either way.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -107,9 +108,11 @@ impl Tunnel {
         })
     }
 
-    /// Describes how the routes to another node differ from what the fast path needs, or returns
-    /// `None` if they do not. `route` is the route that the VXLAN driver would use, and `taken` is
-    /// the one that the eBPF programs would use.
+    /// Checks that the routes to another node suit the fast path. Returns a description of the
+    /// first problem, or `None` if there is none.
+    ///
+    /// `route` is the route that the kernel's VXLAN driver would use. `taken` is the route that the
+    /// eBPF programs would use.
     fn difference(
         &self,
         kernel: &mut Kernel,
