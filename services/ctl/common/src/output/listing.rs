@@ -39,7 +39,8 @@ pub struct Listing {
 pub struct Rendered {
     /// The text for standard output.
     pub text: String,
-    /// Notes for stderr about what is missing from `text`.
+    /// Notes to print to stderr. They tell the user what is missing from `text`, for example the
+    /// items beyond `--limit`.
     pub left_out: Vec<String>,
 }
 
