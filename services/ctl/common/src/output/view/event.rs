@@ -37,8 +37,8 @@ const HEADER: &[&str] = &[
 ];
 /// The number of leading columns of `HEADER` that the default table shows.
 const TABLE_COLUMNS: usize = 8;
-/// The cause of the synthetic events that [`standing_event`] creates for the holders at the start
-/// of a period.
+/// The `cause` of the synthetic events that [`standing_event`] creates. Such an event shows who
+/// already held an address when the queried period began.
 const STANDING: &str = "standing";
 /// The maximum width of a change on a single line, chosen to fit a common terminal. A longer change
 /// is split across several lines.
@@ -58,7 +58,7 @@ pub struct Events {
     /// The server's response, with the events ordered oldest first.
     #[serde(flatten)]
     pub answer: v1::ListHistoryResponse,
-    /// The start of the queried period. Set only together with `standing`.
+    /// The start of the queried period. Set only if the `standing` field below is also set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
     /// The pods, claims and reservations that already held an address at the start of the period.
@@ -66,7 +66,8 @@ pub struct Events {
     pub standing: Option<Vec<v1::Holding>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hints: Vec<String>,
-    /// Notes about which of the holders at the start of the period are missing from the result.
+    /// Notes that tell the user if `standing`, the list of holders at the start of the period, is
+    /// incomplete.
     #[serde(skip)]
     pub left_out: Vec<String>,
     /// The kind and key of the single object that the user asked about. If set, a table shows only
@@ -84,15 +85,15 @@ pub struct Events {
 // === impl Events ===
 
 impl Events {
-    /// Returns the changes of `event` that should be displayed. If the filtering would hide all of
-    /// them, all are shown.
+    /// Returns the changes of `event` that should be displayed. If `only` or `is_brief` would hide
+    /// every change of the event, returns all its changes instead.
     fn shown<'a>(&self, event: &'a v1::EventGroup) -> Vec<&'a v1::RowChange> {
         let has_address = event.changes.iter().any(|change| change.kind == "address");
         let wanted = |change: &&v1::RowChange| match (&self.only, change.kind.as_str()) {
             (Some((kind, key)), _) => change.kind == *kind && change.key == *key,
             (None, "tombstone" | "request") => !self.is_brief,
-            // Hide an allocation change in brief output if the event also has an address change,
-            // which already names the pod and the node.
+            // In brief output, hide the allocation's change if the event also changes an address.
+            // The address change already names the pod and the node.
             (None, "allocation") => !(self.is_brief && has_address),
             (None, _) => true,
         };
@@ -103,14 +104,15 @@ impl Events {
         shown
     }
 
-    /// Splits the events into the synthetic ones for the holders at the start of the period, and
-    /// the real ones.
+    /// Splits the events into two slices. The first has the synthetic events that show who held an
+    /// address at the start of the period. The second has the real events.
     fn split(&self) -> (&[v1::EventGroup], &[v1::EventGroup]) {
         let groups = &self.answer.groups;
         groups.split_at(groups.partition_point(|group| group.cause == STANDING))
     }
 
-    /// Returns true if there are neither events nor holders at the start of the period.
+    /// Returns true if there is nothing to show: no event occurred in the period, and nobody held
+    /// an address at its start.
     pub fn is_empty(&self) -> bool {
         self.answer.groups.is_empty() && self.standing.as_ref().is_none_or(Vec::is_empty)
     }
@@ -259,9 +261,11 @@ impl Document for Followed {
     }
 }
 
-/// Creates a synthetic event for a pod, claim or reservation that held an address at the `start` of
-/// the period, so that it can be listed among the real events. Its revision, cause and kind never
-/// occur in a real event.
+/// Creates a synthetic event for a pod, claim or reservation that already held an address at the
+/// `start` of the period. This lets us list that holder among the real events.
+///
+/// The event cannot be mistaken for a real one, because no real event has its revision (0), its
+/// cause or its kind of change.
 pub fn standing_event(one: &v1::Holding, start: Moment) -> v1::EventGroup {
     let holder = holding::holder(one);
     let after = match one.kind.as_str() {

@@ -5,14 +5,15 @@ use berth_proto::v1;
 use super::{Item, moment};
 use crate::output::Document;
 
-/// Returns true if the problem is an error. An unknown severity from a newer release counts as an
-/// error. An empty one does not, because servers before 0.5.0 send no severity.
+/// Returns true if the problem is an error. A severity that we do not recognize comes from a newer
+/// release, and counts as an error. An empty severity is not an error, because servers before 0.5.0
+/// send none.
 pub fn is_error(finding: &v1::Trouble) -> bool {
     !["", "warning", "note"].contains(&finding.severity.as_str())
 }
 
-/// Returns the problem's message, prefixed with the node or NetworkPolicy that it concerns if the
-/// message does not name that itself.
+/// Returns the problem's message. An agent's message does not name its node, and a message about a
+/// NetworkPolicy does not name the policy. In those two cases, the name is added as a prefix.
 pub fn sentence(finding: &v1::Trouble) -> String {
     let v1::Trouble { name, message, .. } = finding;
     if finding.from_agent {

@@ -1,4 +1,5 @@
-//! Displays recorded network connections, and the pods that may have been behind a node's address.
+//! Displays recorded network connections. Also displays which pods may have made a connection whose
+//! source was translated to a shared address, such as the node's.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -29,8 +30,10 @@ const HEADER: &[&str] = &[
 /// The JSON fields that `-o wide` shows in addition to the columns in [`HEADER`].
 const WIDE_FIELDS: &str = "destination.cluster destination.kind destination.namespace destination.pod \
     source.cluster source.kind source.namespace source.pod open";
-/// The JSON fields that CSV output has after the columns in `HEADER`. Scripts read CSV by position,
-/// so fields that duplicate a column must stay, and new ones must be added at the end.
+/// The JSON fields that CSV output adds after the columns in `HEADER`.
+///
+/// Scripts read CSV columns by position. So do not remove a field even if it duplicates a column,
+/// and add new fields only at the end.
 const CSV_FIELDS: &str = "destination.address destination.cluster destination.kind destination.namespace \
     destination.node destination.pod destination.workload source.address source.cluster source.kind \
     source.namespace source.node source.pod source.workload open";
@@ -44,8 +47,8 @@ const RETENTION: &[&str] = &["NODE", "OLDEST"];
 pub struct Flows {
     /// The connections, with the most recent first.
     pub items: Vec<v1::Flow>,
-    /// The start of the period, as it was interpreted. The field `until` is its end, which is
-    /// exclusive if it came from `--until`.
+    /// The start of the queried period, as an absolute time. The field `until` is the period's end.
+    /// If the user gave `--until`, that instant itself is excluded.
     pub since: String,
     pub until: String,
     pub gaps: Vec<v1::FlowGap>,
@@ -177,7 +180,8 @@ fn name(end: &v1::FlowEnd) -> String {
     }
 }
 
-/// Describes who may have used a node's `address`. Returns one sentence, followed by a table if
+/// Describes who may have made a connection from a node's `address`. That can be the node itself,
+/// or any pod whose traffic the node masquerades. Returns one sentence, followed by a table if
 /// there are several candidates.
 pub fn callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
     let candidates = callers.candidates.iter();
@@ -213,8 +217,11 @@ pub fn callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
     )
 }
 
-/// Describes which pods may have used an egress claim's `address`. Returns one sentence, followed
-/// by a table unless a single pod was identified.
+/// Describes which pods may have made a connection from `address`, which belongs to an egress
+/// claim. Such a claim gives several pods one shared source address.
+///
+/// Returns one sentence. Unless exactly one pod is known to have made the connection, a table of
+/// candidates follows.
 pub fn egress_callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
     let candidates = callers.candidates.iter();
     let pods = Vec::from_iter(

@@ -18,8 +18,8 @@ pub struct Holder {
     /// The server's answer about the address's state and holder.
     #[serde(flatten)]
     pub answer: v1::WhoHasResponse,
-    /// The gaps in the recorded connections that prevented narrowing down which pod used a node's
-    /// address.
+    /// The gaps in the nodes' connection records. These records tell which pod made a connection
+    /// from a node's address, so a gap may hide that pod.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<v1::FlowGap>,
 }

@@ -9,8 +9,10 @@ use super::{Item, List, holding, moment};
 use crate::output::listing::Rows;
 use crate::output::{Document, table};
 
-/// The states of the addresses in a range. The default table adds a LAST HOLDER column. Previous
-/// holders are kept out of the HOLDER column, because scripts treat that as the current holder.
+/// The states of the addresses in a range.
+///
+/// If an address has a previous holder, the default table shows it in a separate LAST HOLDER
+/// column. It must not appear under HOLDER, because scripts read that column as the current holder.
 #[derive(Debug, Serialize)]
 pub struct Holders(pub List<v1::WhoHasResponse>);
 

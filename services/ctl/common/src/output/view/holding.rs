@@ -1,4 +1,5 @@
-//! Displays holdings: which pod, claim or reservation held an address, and from when to when.
+//! Displays holdings. A holding records that a pod, claim or reservation held an address, and from
+//! when to when.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -40,11 +41,11 @@ const TABLE_COLUMNS: usize = 8;
 #[derive(Debug, Default, Serialize)]
 pub struct Holdings {
     pub items: Vec<v1::Holding>,
-    /// The start of the period, as it was interpreted, or `None` if it is unbounded. The field
-    /// `until` is its end.
+    /// The start of the queried period as an absolute time, or `None` if the period has no start.
+    /// The field `until` is the period's end.
     pub since: Option<String>,
     pub until: Option<String>,
-    /// The time from which the history is still kept, or `None` if no history has been deleted.
+    /// The time at which the retained history begins, or `None` if no history has been deleted yet.
     pub kept_since: Option<String>,
     pub gaps: Vec<v1::HistoryGap>,
     pub revision: u64,
@@ -136,8 +137,8 @@ pub fn holder(one: &v1::Holding) -> String {
     }
 }
 
-/// Formats the time at which the holder got the address. It is prefixed with "before" if the exact
-/// time is earlier and unknown.
+/// Formats the time at which the holder got the address. If we only know that it already had the
+/// address at a certain time, the result is "before" followed by that time.
 pub fn beginning(one: &v1::Holding) -> String {
     let before = if one.began_earlier { "before " } else { "" };
     format!("{before}{}", moment(one.from_wall_ms))

@@ -25,8 +25,9 @@ pub struct Match {
     pub answer: v1::MatchPodResponse,
 }
 
-/// Formats a rule's pod or namespace selector. An absent or empty selector is shown as "all", or as
-/// "none" if the rule selects no pods at all.
+/// Formats a rule's pod selector or namespace selector. An absent or empty selector is normally
+/// shown as "all". It is shown as "none" if the rule has neither selector and no `match_all`,
+/// because such a rule selects no pods.
 fn selected(rule: &v1::PodNetworking, selector: &Option<String>) -> String {
     let is_selected = rule.pod_selector.is_some() || rule.namespace_selector.is_some();
     match selector.as_deref() {
@@ -71,8 +72,9 @@ fn reached(reach: &v1::PodReach) -> String {
     format!("{applies} of {pods} pods (its selectors match {selected}){named}")
 }
 
-/// Describes how many of the rule's pods currently have a different vSwitch or security groups than
-/// it specifies. Returns an empty string if there are none, which omits the line.
+/// Describes how many of the pods that a rule applies to are running with another vSwitch or other
+/// security groups than the rule specifies. Returns an empty string if there are none, so that the
+/// table omits the line.
 fn outside(reach: &v1::PodReach) -> String {
     match reach.outside {
         0 => String::new(),

@@ -34,8 +34,9 @@ pub struct RaftStatus {
 pub struct Member {
     #[serde(flatten)]
     pub said: v1::Member,
-    /// The highest log index that the member is known to have. Only the leader knows this, so it is
-    /// `None` otherwise. It overrides the field of the same name in the flattened message.
+    /// The highest log index that the member is known to have. Only the leader tracks this index,
+    /// so it is `None` in another server's view. In JSON, this field replaces the field of the same
+    /// name in `said`.
     pub matched_index: Option<u64>,
     /// Whether the member has responded to the leader recently. `None` unless this is the leader's
     /// view.

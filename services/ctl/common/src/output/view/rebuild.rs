@@ -18,7 +18,8 @@ pub struct Plan {
     pub source: String,
     /// The other backups or volumes that were found.
     pub alternatives: Vec<String>,
-    /// The data that is newer than `source`, each entry with the reason why it is not used.
+    /// Descriptions of any data that is newer than `source`. Each entry says why the plan does not
+    /// use that data.
     pub newer: Vec<String>,
     /// The number of servers that the new cluster will have.
     pub replicas: u64,
@@ -36,8 +37,8 @@ pub struct Rebuilt {
     pub status: v1::GetRecoveryResponse,
 }
 
-/// The result of `--other-ledger dismiss`: the ledgers found on the nodes that the cluster will not
-/// use.
+/// The result of `--other-ledger dismiss`. It lists the other ledgers that were found on the nodes,
+/// which the user has told Berth to ignore.
 #[derive(Debug, Serialize)]
 pub struct Dismissed {
     pub dismissed: Vec<String>,

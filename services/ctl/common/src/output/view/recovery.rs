@@ -1,5 +1,5 @@
-//! Displays the state of the last recovery, and the pods that use an address which is not assigned
-//! to them.
+//! Displays the state of the last recovery. Also lists the pods that are running with an address
+//! that the ledger has not assigned to them.
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -17,8 +17,11 @@ pub struct Confirmed {
     pub answer: v1::ConfirmNodeResponse,
 }
 
-/// The result of `berthctl recover reinstate`, which is the recovery that it started. That recovery
-/// is expected to be still open, so this does not count as a failure.
+/// The result of `berthctl recover reinstate`: the state of the recovery that the command has just
+/// started.
+///
+/// `berthctl recover status` exits with a failure while a recovery is still in progress. Here that
+/// state is expected, so this wrapper reports success.
 #[derive(Debug, Serialize)]
 pub struct Reinstated(pub v1::GetRecoveryResponse);
 
