@@ -139,7 +139,7 @@ fn grown(row: &VSwitch, definition: &Definition) -> Option<SetVSwitch> {
         Subnet { cidr, ..its }
     };
     // Keep the old subnet's network and broadcast addresses excluded. Running pods still have the
-    // old prefix length, so they could not reach a pod at those addresses.
+    // old prefix length, so they do not treat these as ordinary addresses.
     let ends = row.subnets().flat_map(|its| its.excluded_by_rule(row.kind));
     (definition.may_grow(row) && !definition.is_within(row)).then(|| SetVSwitch {
         name: row.name.clone(),
