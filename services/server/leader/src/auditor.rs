@@ -24,8 +24,8 @@ use tokio::time::{Instant, timeout};
 
 /// The interval between two rounds of the audit.
 const ROUND_EVERY: Duration = Duration::from_secs(1);
-/// How long a session renewal with an urgent scan waits for an audit round. It must stay well below
-/// the agent's renewal timeout of five seconds.
+/// The longest time that a session renewal waits for an audit round, if the agent marked its
+/// address scan as urgent. It must stay well below the agent's renewal timeout of five seconds.
 const URGENT_WITHIN: Duration = Duration::from_secs(2);
 /// The maximum number of stored `host-local` lease lists (one per node and network). It keeps a
 /// client from exhausting memory by inventing names.
@@ -42,8 +42,8 @@ pub struct Scan {
     pub is_urgent: bool,
 }
 
-/// Runs the audit, which finds addresses that are in use without the ledger's knowledge and keeps
-/// them from being assigned.
+/// Runs the audit. The audit finds addresses that are in use but not recorded in the ledger, and
+/// keeps Berth from assigning them.
 pub struct Auditor {
     reads: Reads,
     dispatcher: Dispatcher,
@@ -74,8 +74,8 @@ pub(crate) struct Shared {
     scans: BTreeMap<NodeName, (Scan, u64)>,
     leases: BTreeMap<(NodeName, NetworkName), Vec<IpAddr>>,
     changed_leases: BTreeSet<(NodeName, NetworkName)>,
-    /// Addresses that are lent to an agent although the audit has found an unknown user for them.
-    /// Copied from [`berthd_facts::audit::Verdict::lent`].
+    /// Addresses that are lent to an agent for new pods, but that something outside the ledger
+    /// already uses. Copied from [`berthd_facts::audit::Verdict::lent`].
     lent: BTreeSet<IpAddr>,
 }
 
@@ -88,8 +88,8 @@ impl Shared {
         lists.any(|addresses| !addresses.is_empty())
     }
 
-    /// Returns true if any of `addresses` is lent to an agent but must not be assigned, because the
-    /// audit has found an unknown user for it.
+    /// Returns true if any of `addresses` is lent to an agent but must not be given to a pod. That
+    /// is the case when the audit has found that something else already uses the address.
     pub(crate) fn bars(&self, addresses: &[IpAddr]) -> bool {
         addresses.iter().any(|address| self.lent.contains(address))
     }
@@ -137,9 +137,9 @@ impl Auditor {
         }
     }
 
-    /// Keeps addresses from being assigned after a restore from backup, if they are in use on a
-    /// node but its agent has no record of them. They stay blocked until the agent sends its first
-    /// regular scan.
+    /// Blocks addresses that are in use on a node although the node's agent has no record of them.
+    /// This is needed after a restore from backup. The addresses stay blocked until the agent sends
+    /// its first regular scan.
     pub(crate) async fn withhold_unrecorded(
         self: &Arc<Self>,
         node: NodeName,
@@ -177,8 +177,8 @@ impl Auditor {
         shared.leases.insert(place, addresses);
     }
 
-    /// Returns the problems that the audit has found, and the gaps where it lacks the data to
-    /// compare. Blocks the thread while a round is running.
+    /// Returns the problems that the audit has found, and the places that it could not check for
+    /// lack of data. Blocks the thread while an audit round is running.
     pub fn findings(&self, ledger: &Ledger) -> (Vec<Finding>, Vec<Gap>) {
         let term = self.term.blocking_lock();
         match term.number == self.reads.role().term {
@@ -191,8 +191,10 @@ impl Auditor {
     }
 
     /// Frees the requested addresses that the audit has blocked, and reserves them for this
-    /// request. Used for `berthctl import host-local`, which requests exactly the addresses that
-    /// the node's pods already use.
+    /// request.
+    ///
+    /// This is for `berthctl import host-local`. It requests addresses that the node's pods already
+    /// use, so the audit may have blocked them as in use.
     pub async fn free_for_import(&self, request: &Allocate) -> Vec<TakenBack> {
         let end = Instant::now() + Duration::from_millis(request.deadline_ms);
         let mut kept = Vec::new();
@@ -204,8 +206,8 @@ impl Auditor {
         kept
     }
 
-    /// Frees an address that the audit has blocked only because the requesting pod itself was
-    /// reported to use it, and reserves it for this request.
+    /// Unblocks an address for the pod that already uses it, and reserves the address for this
+    /// request. Does so only if that pod is the sole reason why the audit blocked the address.
     pub(crate) async fn free_for_pod(
         &self,
         address: IpAddr,
@@ -252,9 +254,9 @@ impl Auditor {
         }
     }
 
-    /// Blocks those addresses returned by an agent for which the audit has found an unknown user.
-    /// They would otherwise become ordinary warm addresses, which a pod could get before the next
-    /// audit round.
+    /// Blocks any of the addresses that an agent has returned if the audit found that something
+    /// else uses them. Otherwise they would go back to the node's pre-allocated addresses, and a
+    /// pod could get one before the next audit round.
     pub(crate) async fn withhold_returned(
         &self,
         node: NodeId,
@@ -331,15 +333,15 @@ impl Auditor {
         if term.audit.is_idle() {
             return Some(term);
         }
-        // Take the ledger snapshot after loading the reports, so that it contains every allocation
-        // that they show.
+        // Take the ledger snapshot after loading the reports, so that the snapshot contains every
+        // allocation that appears in a report.
         let ledger = self
             .reads
             .read_stale(|ledger, _| ledger.clone())
             .await
             .ok()?;
-        // Drop the lease lists of unregistered nodes. The audit forgets such nodes, so their next
-        // list must be treated as new.
+        // Drop the lease lists of nodes that are not registered. The audit forgets such nodes, so
+        // the next list from one of them must be treated as new.
         self.state()
             .leases
             .retain(|(node, _), _| ledger.node_named(node).is_some());

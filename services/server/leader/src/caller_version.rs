@@ -6,10 +6,10 @@ pub fn is_upgraded(user_agent: &str) -> bool {
     theirs.is_some_and(|theirs| numbers(theirs).ge(numbers(env!("CARGO_PKG_VERSION"))))
 }
 
-/// Returns true if an agent of this release, such as "0.8.1", can serve egress claims.
+/// Returns true if an agent of this release, such as "0.8.1", supports egress claims.
 ///
-/// The comparison is with the release that introduced them, and not with the server's own, because
-/// every upgrade replaces the servers before the agents.
+/// Compares with the release that introduced egress claims. The server's own release would be too
+/// strict, because every upgrade replaces the servers before the agents.
 pub fn supports_egress_claims(release: &str) -> bool {
     numbers(release).ge([0, 8, 0])
 }

@@ -1,5 +1,5 @@
-//! Lets the API query the actor that calls the cloud provider, for instance types, instances and
-//! the state of its cloud calls.
+//! Lets the API query the actor that calls the cloud provider. The API can ask for instance types,
+//! instances and the state of the actor's cloud calls.
 
 mod checks;
 mod lookup;
@@ -107,8 +107,8 @@ impl CloudQueries {
         let types = self.instance_types();
         let (mode, stack) = pool.unwrap_or_default();
         let asked = self.load_instance_type(instance_type, mode == NodeMode::SharedTrunk);
-        // Fail only if the instance type is completely unknown. Whether it supports a trunk ENI can
-        // still be fetched later.
+        // Fail only if nothing is known about the instance type. If we only don't know whether it
+        // supports a trunk ENI, that can be fetched later.
         if let (Err(failure), None) = (asked.await, types.find(instance_type)) {
             return Err(failure);
         }

@@ -77,9 +77,9 @@ impl Dispatcher {
         self.answer(timeout_ms, asked).await
     }
 
-    /// Proposes the commands in `first`, which free addresses, and then `proposal` directly after
-    /// them. This leaves no gap in which an actor could learn that the addresses are free and take
-    /// them.
+    /// Proposes the commands in `first`, which free addresses, and then proposes `proposal` without
+    /// waiting for their results. This way, no actor can notice the free addresses and take them
+    /// before `proposal` does.
     pub(crate) async fn propose_behind(
         &self,
         first: Vec<Proposal>,

@@ -1,10 +1,10 @@
-//! The controller for egress claims, which give selected pods a shared source address for outgoing
-//! connections. Each node gets its own block of source ports, and some nodes (the announcers)
-//! announce the address and forward the replies.
+//! The controller for egress claims. An egress claim gives selected pods a shared source address
+//! for outgoing connections. Each node gets its own block of source ports. Some nodes, called
+//! announcers, announce the address to the network and forward the replies.
 //!
 //! The controller works in rounds. Each round compares the ledger and the Kubernetes state with the
-//! nodes' reports, proposes the necessary commands, and publishes a [`Plan`]. Agents and ADDs wait
-//! for that plan.
+//! nodes' reports. It then publishes a [`Plan`] and proposes the necessary commands. Agents and
+//! ADDs wait for that plan.
 
 mod claim;
 mod plan;
@@ -36,16 +36,16 @@ const ROUND_EVERY: Duration = Duration::from_secs(1);
 /// How often a waiting ADD triggers a planning round. It is shorter than the normal interval,
 /// because the pod's labels may arrive at any moment.
 const ROUND_FOR_ADD_EVERY: Duration = Duration::from_millis(200);
-/// The minimum pause after a planning round. Each new plan wakes the pending call of every node, so
-/// the pause also grows with the number of nodes.
+/// The minimum pause after a planning round. The actual pause grows with the number of nodes,
+/// because each new plan wakes every node's pending `SyncEgress` call.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 /// How much the pause after a planning round grows for each node that has reported.
 const PAUSE_PER_NODE: Duration = Duration::from_micros(100);
 /// The longest time that a `SyncEgress` call waits for a change before it returns. It is documented
 /// in sessions.proto.
 const SYNC_HELD: Duration = Duration::from_secs(5);
-/// How long a status query waits for the nodes to confirm a change before it reports the change as
-/// unfinished. Nodes normally confirm within milliseconds.
+/// How long a status query waits for the nodes to confirm a change. After this time, the query
+/// reports the change as unfinished. Nodes normally confirm within milliseconds.
 const SETTLES_WITHIN: Duration = Duration::from_secs(3);
 
 pub struct EgressController {
@@ -160,8 +160,11 @@ impl EgressController {
         Ok(latest.unwrap_or(applied))
     }
 
-    /// Stores a node's report, and triggers a planning round if it has changed. Returns the raft
-    /// term, and the value that a plan's `changes` must reach for the plan to include this report.
+    /// Stores a node's report, and triggers a planning round if the report differs from the node's
+    /// previous one.
+    ///
+    /// Returns the raft term and the current count of changed reports. A plan includes this report
+    /// once its `changes` has reached that count.
     fn note(&self, node: NodeId, said: SyncEgressRequest) -> (u64, u64) {
         let report = Report {
             said: Arc::new(said),
@@ -176,8 +179,9 @@ impl EgressController {
         (reports.term, reports.changes)
     }
 
-    /// Returns true if the namespace has an egress claim, which may select its pods. A new leader
-    /// has no plan yet, so it checks the ledger instead.
+    /// Returns true if the namespace has an egress claim, so that its pods may need an egress
+    /// address. Normally checks the latest plan. A new leader has no plan yet, so it checks the
+    /// ledger instead.
     pub async fn covers(
         &self,
         cluster: &ClusterName,
@@ -197,9 +201,12 @@ impl EgressController {
         Ok(names.await?.iter().any(is_of))
     }
 
-    /// Delays the reply to an ADD until it is known that no egress claim selects the pod, or until
-    /// the pod's node and the nodes that announce the egress address are ready for it. Fails if
-    /// that does not happen by the deadline.
+    /// Delays the reply to an ADD until the pod's outgoing connections will have the right source
+    /// address.
+    ///
+    /// If no egress claim selects the pod, the wait ends as soon as that is known. Otherwise, the
+    /// pod's node and the nodes that announce the egress address must have applied their rules.
+    /// Fails if the deadline passes first.
     pub async fn admit(&self, allocated: &Allocated, deadline: Instant) -> Result<(), Failure> {
         let row: &Allocation = &allocated.allocation;
         if !self.covers(&row.key.cluster, &row.pod.namespace).await? {
@@ -228,8 +235,9 @@ impl EgressController {
         }
     }
 
-    /// Returns an egress claim's status once all nodes have applied its current spec, or its
-    /// current status after `SETTLES_WITHIN`. Returns `None` on a follower.
+    /// Waits until all nodes have applied an egress claim's current spec, and returns the claim's
+    /// status. After `SETTLES_WITHIN`, returns the status without waiting further. Returns `None`
+    /// on a follower.
     pub async fn settled(&self, claim: &Claim) -> Option<ClaimStatus> {
         self.admission.reads.require_leader().ok()?;
         let spec = &claim.egress.as_ref()?.spec;
@@ -271,9 +279,11 @@ impl EgressController {
         }
     }
 
-    /// Stores in the ledger the port blocks that a node reports using during a recovery. Call this
-    /// before the node's recovery report is applied, because the leader starts granting blocks
-    /// again after that.
+    /// During a recovery, restores a node's egress port blocks in the ledger from what the node
+    /// says it uses.
+    ///
+    /// Call this before applying the node's recovery report. Once that report is applied, the
+    /// leader may grant port blocks to other nodes again.
     pub async fn adopt(&self, name: NodeName, applied: NodeEgress) -> Result<(), Failure> {
         if applied.claims.is_empty() {
             return Ok(());
@@ -347,8 +357,8 @@ fn speaker(ledger: &Ledger, name: NodeName, epoch: SessionEpoch) -> Result<NodeI
     }
 }
 
-/// Returns the commands that record in the ledger the egress port blocks which a node reports
-/// using.
+/// Returns the commands that restore a node's egress port blocks in the ledger, based on the
+/// configuration that the node has applied.
 pub fn reported_blocks(ledger: &Ledger, name: &NodeName, applied: &NodeEgress) -> Vec<SetEgress> {
     let Some(node) = ledger.node_named(name) else {
         return Vec::new();

@@ -1,6 +1,8 @@
-//! Makes sure that the audit has checked a subnet for addresses in use before any of its addresses
-//! is assigned. For this, each network's first ADD in a raft term, or after a change of the
-//! subnets, waits for an audit round. The wait is limited, so ADDs continue if no reports arrive.
+//! Makes sure that Berth assigns no address from a subnet before the audit has checked which of its
+//! addresses are already in use.
+//!
+//! A network's first ADD waits for an audit round. This happens again in each raft term, and after
+//! each change to the subnets. The wait is limited, so ADDs continue even if no reports arrive.
 
 use super::Auditor;
 use super::Term;
@@ -25,18 +27,22 @@ const REPORTED_WITHIN: Duration = Duration::from_millis(1_500);
 const NETWORKS_MAX: usize = 4_096;
 
 impl Auditor {
-    /// Returns true if the ADD must call `wait_for_round` first: either its network has not been
-    /// audited yet, or the agent offers an address that has an unknown user. This check is all that
-    /// the audit adds to an ordinary ADD.
+    /// Returns true if the ADD must call `wait_for_round` first. That is the case if its network
+    /// has not been audited yet. It is also the case if the agent offers an address for the pod
+    /// that something else already uses.
+    ///
+    /// This check is the audit's only cost for an ordinary ADD.
     pub(crate) fn delays(&self, request: &Allocate) -> bool {
         let shared = self.state();
         shared.is_running
             && (!shared.compared.contains(&request.key.network) || shared.bars(&request.offered))
     }
 
-    /// Waits for the first audit round of the request's network, for at most half of the request's
-    /// deadline. Then discards the addresses that the agent offered, if one of them has an unknown
-    /// user.
+    /// Waits until the request's network has been audited, for at most half of the request's
+    /// deadline.
+    ///
+    /// The agent may have offered addresses for the pod. If the audit found that one of them is
+    /// already in use, all are removed from the request.
     pub(crate) async fn wait_for_round(self: &Arc<Self>, request: &mut Allocate) {
         let (began, wait_max) = (
             Instant::now(),
@@ -84,8 +90,11 @@ impl Auditor {
         }
     }
 
-    /// Pauses ADDs if the command may make more addresses available, and returns the audit's lock
-    /// in that case. After the command is applied, the caller must pass the lock to `run_round`.
+    /// Pauses ADDs if the command may make new addresses available, so that the audit can check
+    /// those addresses first.
+    ///
+    /// Returns the audit's lock if ADDs were paused. After the command is applied, the caller must
+    /// pass the lock to `run_round`.
     pub(crate) async fn pause_for_new_addresses(
         &self,
         command: &Command,
@@ -111,9 +120,11 @@ impl Auditor {
         Some(term)
     }
 
-    /// Gives the other nodes' agents and the operator time to report addresses in use, before an
-    /// ADD creates a vSwitch for its subnet. Another IPAM plugin may have served this network until
-    /// just now, and the leader cannot query the agents itself.
+    /// Gives the operator and the other nodes' agents time to report which addresses are in use.
+    /// Called before an ADD creates a vSwitch for its subnet.
+    ///
+    /// Another IPAM plugin may have assigned addresses in this subnet until just now. The leader
+    /// cannot query the agents, so it has to wait for their reports.
     pub(crate) async fn wait_for_other_nodes(&self, request: &Allocate) {
         if !self.state().is_running {
             return;

@@ -1,6 +1,7 @@
-//! Validates new vSwitches, pools and nodes against the cloud. A request is refused only if the
-//! cloud contradicts it. The cloud may be unreachable, or Berth's access key may not see an
-//! instance, and a fully specified request must still work then.
+//! Validates new vSwitches, pools and nodes against the cloud.
+//!
+//! A request is refused only if the cloud's data contradicts it. A fully specified request still
+//! succeeds if the cloud is unreachable, or if Berth's access key cannot see an instance.
 
 use super::{CloudQueries, NoAnswer, Patience};
 use berth_cloud::Call;
@@ -58,8 +59,8 @@ impl CloudQueries {
         }
     }
 
-    /// Refuses a new vSwitch if its VPC contains none of the nodes. If the cloud does not return
-    /// any node's VPC, compares with the VPC of the oldest cloud vSwitch instead.
+    /// Refuses a new vSwitch if none of the nodes is in its VPC. If the nodes' VPCs cannot be
+    /// fetched, the new vSwitch must instead be in the same VPC as the oldest cloud vSwitch.
     pub async fn check_vswitch_vpc(&self, new: &CloudVSwitch) -> Result<(), Failure> {
         let named = self.reads.facts().instances();
         let known = self.reads.read(move |ledger| {
@@ -105,8 +106,8 @@ impl CloudQueries {
         Some(found.await.ok()??.vpc)
     }
 
-    /// Refuses a pool's newly added security groups if the cloud does not have them in the VPC of
-    /// the pool's vSwitches.
+    /// Checks that each security group added to a pool exists in the VPC of the pool's vSwitches,
+    /// and refuses the change otherwise.
     pub async fn check_pool(&self, pool: &SetNodePool) -> Result<(), Failure> {
         let pool = pool.clone();
         let known = self.reads.read(move |ledger| {
@@ -130,9 +131,11 @@ impl CloudQueries {
         }
     }
 
-    /// Returns a warning if one of a PodNetworking rule's security groups does not exist in the
-    /// cloud. The rule is still accepted, because its pods would otherwise start with the security
-    /// groups of their node pool.
+    /// Returns a warning if a PodNetworking rule names a security group that does not exist in the
+    /// cloud.
+    ///
+    /// The rule is still accepted. If it were refused, its pods would start with their node pool's
+    /// security groups instead.
     pub async fn check_rule_groups(&self, groups: &[String]) -> Option<String> {
         let groups = groups
             .iter()
@@ -228,8 +231,9 @@ fn rows(ledger: &Ledger, ids: &[VSwitchId]) -> Vec<Arc<VSwitch>> {
         .collect()
 }
 
-/// Selects instances whose VPC can be fetched with a single cloud call: one registered node of each
-/// pool, and then Kubernetes nodes that are not registered yet.
+/// Selects a sample of instances, few enough to fetch their VPCs with a single cloud call. It takes
+/// one registered node from each pool, followed by the Kubernetes nodes that are not registered
+/// yet.
 fn sample(ledger: &Ledger, named: Vec<NodeIdentity>) -> Vec<InstanceId> {
     let waiting = named
         .iter()

@@ -1,6 +1,8 @@
 //! Fetches individual vSwitches and instances from the cloud. Identical lookups share one cloud
-//! call. Results are cached briefly, so a result that arrives after its caller timed out is used by
-//! the next attempt.
+//! call.
+//!
+//! Results are cached briefly. If a result arrives after the caller has timed out, the caller's
+//! next attempt can use it.
 
 use super::CloudQueries;
 use berth_actors::{Reply, Unanswered};

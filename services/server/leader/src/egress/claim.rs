@@ -12,9 +12,9 @@ use berth_proto::v1::{EgressAnnouncer, EgressAssignment, EgressPod, PortBlock};
 use berthd_facts::Lookup;
 use std::collections::BTreeSet;
 
-/// How long a node remains an announcer of the egress address after its last report. This is long
-/// enough for its agent to restart. The next announcer in the list takes over without waiting for
-/// this time.
+/// How long a node that has stopped reporting stays in the list of nodes that announce the egress
+/// address. This is long enough for its agent to restart. Failover does not wait for this time: the
+/// next node in the list takes over earlier.
 const ANNOUNCER_KEPT_FOR_MS: u64 = 45_000;
 
 pub(super) struct ClaimPlanner<'a> {
@@ -25,8 +25,8 @@ pub(super) struct ClaimPlanner<'a> {
     /// empty.
     shared: EgressAssignment,
     status: ClaimStatus,
-    /// The nodes that have a pod whose labels are unknown, so that it is unclear whether the claim
-    /// selects it.
+    /// The nodes that run a pod whose labels are not known yet. We cannot tell whether the claim
+    /// selects such a pod.
     doubtful: BTreeSet<NodeId>,
 }
 
@@ -101,9 +101,10 @@ impl<'a> ClaimPlanner<'a> {
             .push((self.claim.name.clone(), self.shared));
     }
 
-    /// Adds the pod to its node's egress configuration if the claim selects it, and returns whether
-    /// its ADD may complete. If the pod's labels are unknown, it stays selected if its node already
-    /// has it configured.
+    /// Adds the pod to its node's egress configuration if the claim selects the pod. Returns
+    /// whether the pod's ADD may complete.
+    ///
+    /// A pod with unknown labels counts as selected if its node already applies the claim to it.
     fn select(&mut self, row: &Allocation) -> Verdict {
         let Some(node) = self.input.ledger.node(row.node) else {
             return Verdict::Start;
@@ -148,8 +149,8 @@ impl<'a> ClaimPlanner<'a> {
         verdict
     }
 
-    /// Decides whether a selected pod may start. It may once its first outgoing packet would get
-    /// the claim's address as its source, and the reply would reach it.
+    /// Decides whether a pod that the claim selects may start. The pod must wait until its outgoing
+    /// packets would get the claim's address as their source, and replies would reach the pod.
     fn readiness(&mut self, node: &Node, pod: &EgressPod) -> Verdict {
         let claim = &self.claim.name;
         let name = &node.name;
@@ -234,9 +235,9 @@ impl<'a> ClaimPlanner<'a> {
         (!error.is_empty()).then(|| format!("that node has failed to apply it: {error}"))
     }
 
-    /// Keeps stray pods in their nodes' egress configuration. A stray is a running pod that a
-    /// recovery could not add to the ledger, so there is no allocation to match the selector
-    /// against.
+    /// Keeps "stray" pods in their nodes' egress configuration. These are running pods that a
+    /// recovery could not add to the ledger. The normal selection misses them, because it only
+    /// looks at the ledger's allocations.
     fn keep_strays(&mut self) {
         let ledger = self.input.ledger;
         for node in BTreeSet::from_iter(ledger.strays().map(|row| row.node)) {
@@ -301,8 +302,9 @@ impl<'a> ClaimPlanner<'a> {
         )
     }
 
-    /// Returns the changes that free a node's port block or announcer role: either the node has
-    /// confirmed that it gave them up, or it is removed or out of service.
+    /// Returns the changes that free a node's port block, or end its role of announcing the egress
+    /// address. This needs proof that the node has stopped using them. Either the node has
+    /// confirmed it, or the node is removed or out of service.
     fn proofs(&self) -> Vec<EgressChange> {
         let ledger = self.input.ledger;
         let proof = |node: NodeId| {
@@ -332,8 +334,9 @@ impl<'a> ClaimPlanner<'a> {
         let ledger = self.input.ledger;
         let mut changes = Vec::new();
         for block in self.egress.granted() {
-            // Keep the block of a node that has not reported to this leader yet and has pods with
-            // unknown labels. The node may be applying source NAT for those pods.
+            // Don't revoke a node's port block if we cannot tell whether it is in use. That is the
+            // case if the node has not reported to this leader yet and runs pods whose labels are
+            // unknown.
             let may_need = self.report(block.node).is_none() && self.doubtful.contains(&block.node);
             let is_needed = may_need || self.status.pods.contains_key(&block.node);
             if !is_needed || block.ports.size() != self.egress.spec.ports_per_node {
@@ -353,8 +356,11 @@ impl<'a> ClaimPlanner<'a> {
     }
 
     /// Chooses the nodes that announce the claim's address, and returns a change if the list
-    /// differs. Current announcers stay as long as they are able to. New ones are preferably nodes
-    /// with a port block, because replies to their own pods then need no second hop.
+    /// differs from the current one.
+    ///
+    /// Nodes stay in the list as long as they can announce the address. When adding nodes, prefers
+    /// those that have a port block. They run selected pods, so replies to those pods need no
+    /// second hop.
     fn announcers(&self) -> Option<EgressChange> {
         let current = Vec::from_iter(
             self.egress
@@ -363,8 +369,9 @@ impl<'a> ClaimPlanner<'a> {
                 .map(|announcer| announcer.node),
         );
         if self.egress.is_ending {
-            // The claim is being deleted, so remove all announcers. Send the command even if none
-            // is left, because it also completes a deletion that was waiting for a recovery.
+            // The claim is being deleted, so no node should announce its address. Send the command
+            // even if the list is already empty. The deletion may have been waiting for a recovery,
+            // and this command completes it.
             let is_over = self.egress.holders().next().is_none()
                 && self.input.ledger.silent_nodes().next().is_none();
             return (is_over || !current.is_empty()).then_some(EgressChange::Announce(Vec::new()));
@@ -413,8 +420,8 @@ impl<'a> ClaimPlanner<'a> {
         self.report(node)?.assignment(&self.shared.claim)
     }
 
-    /// Returns the time since this leader last received a report from the node, or since it began
-    /// to accept reports if there was none.
+    /// Returns the time since this leader last received a report from the node. If the node has
+    /// never reported, returns the time since this leader began to accept reports.
     fn silent_ms(&self, node: NodeId) -> u64 {
         let heard_at_ms = self
             .report(node)
@@ -427,9 +434,10 @@ impl<'a> ClaimPlanner<'a> {
     }
 }
 
-/// Returns true if the allocation can belong to the pod with this UID. A static pod always matches,
-/// because the kubelet uses a hash as its UID, which differs from the UID of its mirror pod in the
-/// API server.
+/// Returns true if the allocation may belong to the pod with this UID.
+///
+/// The allocation of a static pod always matches. The kubelet gives such a pod a hash as its UID,
+/// while the API server reports the UID of the mirror pod.
 fn is_same_pod(row: &Allocation, uid: &str) -> bool {
     let own = row.pod.uid.as_str();
     own == uid || own.is_empty() || own.len() == 32 && !own.contains('-')

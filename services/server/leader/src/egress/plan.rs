@@ -43,24 +43,24 @@ pub struct Plan {
     pub revision: Revision,
     pub commands: Vec<SetEgress>,
     pub claims: BTreeMap<ClaimName, ClaimStatus>,
-    /// The egress claims that are missing from the ledger after a recovery, although nodes still
-    /// run pods that they selected.
+    /// The egress claims that a recovery failed to restore in the ledger, although pods that they
+    /// selected are still running.
     pub lost: BTreeSet<String>,
-    /// For each claim, the part of its configuration that is the same on all nodes. Sorted by the
-    /// claims' creation.
+    /// The part of each claim's configuration that is the same on all nodes. The oldest claim comes
+    /// first.
     pub(super) assignments: Vec<(ClaimName, EgressAssignment)>,
-    /// For each node, the configuration of claims that were lost in a recovery. It blocks their
-    /// pods' outgoing connections.
+    /// Each node's configuration for the egress claims that were lost in a recovery. This
+    /// configuration blocks the outgoing connections of the pods that those claims selected.
     kept: BTreeMap<NodeId, Vec<EgressAssignment>>,
     pub(super) verdicts: BTreeMap<Generation, Verdict>,
-    /// True while a recovery is open. The ledger may then be behind the nodes, so they keep the
-    /// configuration they have.
+    /// True while a recovery is in progress. The ledger may then be older than the nodes' state, so
+    /// the nodes keep their current configuration.
     is_recovering: bool,
     nodes: BTreeSet<NodeId>,
 }
 
-/// Decides whether a pod's ADD may complete, as far as egress claims are concerned. Each message is
-/// worded to follow "the pod waits, because".
+/// Says whether a pod's egress claims allow its ADD to complete. Each message completes the
+/// sentence "the pod waits, because ...".
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     Start,
@@ -76,7 +76,8 @@ pub struct ClaimStatus {
     /// The pods that the claim selects, grouped by node.
     pub pods: BTreeMap<NodeId, Vec<EgressPod>>,
     pub announcing: Vec<NodeName>,
-    /// The nodes that have a block of the claim's source ports, or are announcers of its address.
+    /// The nodes that have a block of the claim's source ports, or are chosen to announce its
+    /// address.
     pub holders: Vec<NodeName>,
     /// The reason why selected pods cannot use the claim's address for outgoing connections, with
     /// advice for the user.
@@ -142,9 +143,11 @@ impl Plan {
         plan
     }
 
-    /// Handles egress claims that nodes still have but that a recovery has lost from the ledger.
-    /// Their pods must not fall back to the node's address, so their outgoing connections stay
-    /// blocked until the claim is created again.
+    /// Handles egress claims that were lost from the ledger in a recovery, but that nodes still
+    /// apply.
+    ///
+    /// The pods of such a claim must not fall back to their node's address. Their outgoing
+    /// connections therefore stay blocked until the claim is created again.
     fn keep_lost_claims(&mut self, input: &Input) {
         let ledger = input.ledger;
         for (node, report) in input.reports {
@@ -211,8 +214,8 @@ pub(super) fn recovered_revision(ledger: &Ledger) -> u64 {
     ledger.recovery().map_or(0, |row| row.began.0)
 }
 
-/// Returns true if the pod is a stray on this node: it is running, but a recovery could not add its
-/// allocation to the ledger.
+/// Returns true if the pod is running on this node, but a recovery could not add its allocation to
+/// the ledger. Such a pod is called a stray.
 pub(super) fn is_stray(ledger: &Ledger, node: NodeId, pod: &EgressPod) -> bool {
     let mut strays = ledger.node_strays(node);
     strays.any(|row| row.key.container.as_str() == pod.container_id)
