@@ -34,11 +34,11 @@ const AHEAD: usize = 64;
 const END_WITHIN: Duration = Duration::from_secs(2);
 /// How long the servers may take to acknowledge the operator's reports before a warning is logged.
 const SETTLED_WITHIN: Duration = Duration::from_secs(10);
-/// The longest time that custom resources wait for the servers to acknowledge the first Kubernetes
-/// state. After that, they are applied anyway.
+/// At startup, the operator waits for the servers to acknowledge its first report before it applies
+/// custom resources. This is the longest time that it waits. After that, it applies them anyway.
 const SYNCED_WITHIN: Duration = Duration::from_secs(30);
-/// The age of the reported Kubernetes state at which the agents stop handling Services and leave
-/// them to kube-proxy.
+/// Once the operator's last report of Services is this old, the agents stop handling Services and
+/// leave them to kube-proxy.
 const OUTDATED: Duration = Duration::from_secs(25);
 
 /// Watches Kubernetes objects, and reports them to Berth's servers.
@@ -92,9 +92,10 @@ impl Followed {
         }
     }
 
-    /// Returns how long every missing Node is known to have been missing. The time counts only
-    /// until the watch was last known to be up to date, because a hanging watch would show no
-    /// changes.
+    /// Returns a lower bound on how long each missing Node has been missing.
+    ///
+    /// A hanging watch would not show that a Node has come back. So the time counts only up to the
+    /// moment when the watch was last known to be up to date.
     fn nodes_missing_for(&self) -> Duration {
         match (self.nodes_missing_since, self.confirmations.get(Node::KIND)) {
             (Some(since), Some(confirmed_at)) => confirmed_at.saturating_duration_since(since),
@@ -102,8 +103,8 @@ impl Followed {
         }
     }
 
-    /// Returns the time up to which all kinds that affect NetworkPolicies and Services are known to
-    /// be up to date.
+    /// Returns the last time at which all watches that matter for NetworkPolicies and Services were
+    /// known to be up to date.
     fn confirmed_at(&self) -> Instant {
         let kinds = [
             Node::KIND,
@@ -135,8 +136,8 @@ impl Followed {
         PolicyReporting { is_complete, mode }
     }
 
-    /// Returns true if both Services and EndpointSlices are being watched. Services without their
-    /// EndpointSlices would refuse every connection.
+    /// Returns true if both Services and EndpointSlices are being watched. Both are needed, because
+    /// a Service that is reported without its EndpointSlices would refuse every connection.
     fn has_services(&self) -> bool {
         self.confirmations.contains_key(Service::KIND)
             && self.confirmations.contains_key(EndpointSlice::KIND)
@@ -203,8 +204,9 @@ impl Feed {
         feed
     }
 
-    /// Returns a future that completes once the servers know the networks that the cluster already
-    /// uses, so that they can check a new subnet for overlaps. It gives up after `SYNCED_WITHIN`.
+    /// Returns a future that completes once the servers know which networks the cluster already
+    /// uses. The servers need these to check a new subnet for overlaps. The future also completes
+    /// after `SYNCED_WITHIN`, even if the servers have not answered.
     pub fn synced(&self) -> impl Future<Output = ()> + use<> {
         let mut is_synced = self.is_synced.subscribe();
         async move { drop(timeout(SYNCED_WITHIN, is_synced.wait_for(|is| *is)).await) }
@@ -225,8 +227,8 @@ impl Feed {
         self.followers.spawn(follower.run(self.restores.clone()));
     }
 
-    /// Reports the Kubernetes state to the servers, and writes their problems back as events.
-    /// Returns only with a fatal error.
+    /// Reports the Kubernetes state to the servers. Also publishes the problems that the servers
+    /// find as Kubernetes events. Returns only with a fatal error.
     pub async fn run(&mut self, source: FactsSource, berth: &Client) -> Error {
         let everything = match self.everything().await {
             Ok(everything) => everything,
@@ -252,8 +254,8 @@ impl Feed {
         }
     }
 
-    /// Waits until every kind has been listed once. Returns the listed objects and all changes
-    /// since, in order.
+    /// Waits until every kind has been listed once. Returns the listed objects, together with the
+    /// changes that arrived in the meantime, in order.
     async fn everything(&mut self) -> Result<Facts, Error> {
         let mut answered = HashSet::new();
         let mut everything = Facts::default();
@@ -305,8 +307,8 @@ async fn forward<T>(
                 followed.record(&told);
                 match told {
                     Told::Facts(facts) => facts.into_iter().for_each(|fact| session.report(fact)),
-                    // Make the caches list again. Their watches may be hanging too, and kube's
-                    // watcher would not report that.
+                    // Make the operator's caches list their objects again. If this watch is
+                    // hanging, theirs may be too, and kube's watcher would not report that.
                     Told::Interrupted(_) => runner.relist(),
                     Told::Listing(_) | Told::Confirmed(..) | Told::Forbidden(_) => {}
                 }
@@ -320,8 +322,8 @@ async fn forward<T>(
     }
 }
 
-/// Logs and exposes whether the servers are acknowledging the operator's reports. Returns only if
-/// the servers reject this operator permanently.
+/// Monitors whether the servers acknowledge the operator's reports, and shows the result in the log
+/// and the metrics. Returns only if the servers reject this operator permanently.
 async fn look_after(
     session: &FactsSession,
     health: &Health,

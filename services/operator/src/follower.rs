@@ -1,8 +1,9 @@
 //! Lists and watches one kind of Kubernetes object. It lists again when a watch expires or hangs,
 //! or when etcd was restored.
 //!
-//! It gives up if the API server has not answered for a minute, because the servers trust the
-//! reported state for as long as the operator stays connected.
+//! If the API server has not answered for a minute, the operator exits. The servers trust the
+//! reported state for as long as the operator stays connected, so staying connected would make them
+//! rely on outdated state.
 
 mod ask;
 
@@ -21,15 +22,18 @@ use crate::pauses::Pauses;
 use crate::{Error, chain};
 use ask::{Change, Kind};
 
-/// How long the API server may be unreachable before the operator exits. The servers do not base
-/// decisions on Kubernetes state that is older than two minutes. This limit plus the servers' own
-/// grace period is not much longer than that.
+/// How long the API server may be unreachable before the operator exits.
+///
+/// The servers should not base decisions on Kubernetes state that is older than two minutes. They
+/// keep using the last report for a grace period after the operator exits. This limit is short, so
+/// that the two periods together are not much longer than two minutes.
 const BLIND_AFTER: Duration = Duration::from_secs(60);
 /// How long to wait before retrying a kind that RBAC forbids. Permissions only change when a person
 /// edits them, so frequent retries would not help.
 const FORBIDDEN_PAUSE: Duration = Duration::from_secs(10);
 
-/// The shortest interval at which a busy watch reports that it is up to date.
+/// The shortest interval between two `Told::Confirmed` messages from a busy watch. Each such
+/// message says that the watch is up to date.
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 
 /// The next step after a watch has ended: start another watch, or list all objects again.
@@ -173,7 +177,8 @@ impl Follower {
                 }
                 Err(failure) => self.failed(failure).await?,
             }
-            // A kind that was forbidden must be listed again before it counts as complete.
+            // If access to this kind was forbidden, list it again. It counts as complete only after
+            // a successful list.
             if self.is_forbidden {
                 return Ok(());
             }
@@ -262,8 +267,9 @@ impl Follower {
         if let Some(incomplete) = (self.kind.is_complete)(false)
             .filter(|_| failure.is(NOT_FOUND) || failure.is(FORBIDDEN))
         {
-            // Mark the kind as incomplete before reporting its objects as gone, so that the servers
-            // do not free addresses just because a CRD was deleted.
+            // Tell the servers that the list of this kind is incomplete, and only then report its
+            // objects as gone. Otherwise, deleting a CRD would make the servers free the addresses
+            // of all its objects.
             let mut facts = vec![incomplete];
             self.known.begin_list();
             facts.extend((self.kind.complete_list)(&mut self.known));

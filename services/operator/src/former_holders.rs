@@ -1,5 +1,6 @@
 //! Removes an address from an old pod's status after Berth has moved the address to another pod.
-//! kube-proxy keeps only one endpoint per address, and could otherwise choose the dead pod's.
+//! Otherwise both pods would be endpoints with the same address. kube-proxy keeps only one endpoint
+//! per address, and could choose the dead pod.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Tracks which objects of one kind exist. After a new list, this reveals the objects that were
+//! Tracks which objects of one kind exist. Comparing them with a new list shows which objects were
 //! deleted while no watch was running.
 
 use std::collections::HashMap;
@@ -29,15 +29,16 @@ pub struct Directory {
 struct Seen {
     uid: String,
     capacity: Quantities,
-    /// The number of the most recent list at the time when this object was last seen.
+    /// The value of `Known::lists` when this object was last seen. If it is out of date at the end
+    /// of a list, the object has been deleted.
     list: u64,
 }
 
 // === impl Directory ===
 
 impl Directory {
-    /// Adds the objects of the kind `K` to the index. The index shares the map of `known`, so it
-    /// stays current.
+    /// Adds the objects of the kind `K` to the index. The index shares its map with `known`, so
+    /// later changes to `known` show up in the index.
     pub fn add<K: Object>(&mut self, known: &Known) {
         let (version, kind) = K::TYPE;
         let objects = Arc::clone(&known.objects);
@@ -87,8 +88,9 @@ impl Known {
         went.map(|(name, seen)| K::gone(name, seen.uid)).collect()
     }
 
-    /// Records that the object exists, and returns the reports to send. If it replaces an object
-    /// with the same name but another uid, that object's deletion is reported first.
+    /// Records that the object exists, and returns the reports to send to the servers. The object
+    /// may replace an older one with the same name but another uid. In that case, the first report
+    /// is the older object's deletion.
     pub fn there<K: Object>(&mut self, object: K) -> Vec<Report> {
         let (name, uid) = (object.metadata().key(), object.metadata().uid.clone());
         let list = self.lists;

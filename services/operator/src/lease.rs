@@ -52,8 +52,8 @@ impl Candidate {
         }
     }
 
-    /// Returns a receiver that is notified when the Lease reveals that etcd was restored while this
-    /// operator held it.
+    /// Returns a receiver that is notified if etcd is restored from a backup while this operator
+    /// holds the Lease. The restore is detected because the Lease goes back to an older state.
     pub fn restores(&self) -> watch::Receiver<()> {
         self.restores.subscribe()
     }
@@ -119,8 +119,8 @@ impl Candidate {
         }
     }
 
-    /// Releases the Lease, then waits two polling intervals. This lets a standby operator acquire
-    /// it before this pod's restarted process can.
+    /// Releases the Lease, then waits two polling intervals before the process exits. The wait lets
+    /// a standby operator acquire the Lease before this pod restarts and competes for it.
     pub async fn give_way(&mut self) {
         self.release().await;
         sleep(self.pause() * 2).await;
@@ -181,8 +181,8 @@ impl Candidate {
         Ok(())
     }
 
-    /// Returns the interval between reads of the Lease. A holder may lead for two thirds of the
-    /// duration without a renewal, and gets five attempts in that time.
+    /// Returns the interval between reads of the Lease. The holder must renew the Lease within two
+    /// thirds of its duration, and this interval allows five attempts in that time.
     fn pause(&self) -> Duration {
         self.options.duration * 2 / 15
     }

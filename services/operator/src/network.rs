@@ -1,8 +1,9 @@
 //! Chooses the cluster's network mode, and generates the nodes' configuration from it.
 //!
-//! The chart's ConfigMap holds the Helm values. The operator's own ConfigMap `berth-node`, called
-//! the record, stores the last choice, so that an upgrade that sets no value changes nothing. The
-//! agents' pods read their CNI configuration and flags from the record.
+//! The Helm chart passes its values in a ConfigMap. The operator stores its last choice in another
+//! ConfigMap, `berth-node`, which the code calls the record. An upgrade that sets no value keeps
+//! the recorded choice. The agents' pods also read their CNI configuration and flags from the
+//! record.
 
 mod beside;
 pub mod failed_sandboxes;
@@ -37,8 +38,9 @@ pub use policy_mode::PolicyMode;
 /// The name of the ConfigMap in which the operator records the chosen network settings and the
 /// nodes' configuration.
 pub const RECORD: &str = "berth-node";
-/// ConfigMaps that show that Berth has run in this cluster. This release creates them only after
-/// `berth-node`, so if they exist without it, an older release was installed.
+/// The names of ConfigMaps whose existence shows that Berth has already run in this cluster. The
+/// current release creates them only after the ConfigMap `berth-node`. So if one of them exists and
+/// `berth-node` does not, an older release created it.
 const MADE_LATER: [&str; 2] = [certificates::PUBLIC, subnets::NOTE];
 /// The longest pause between attempts to write the network configuration at startup. It is short
 /// because the first pods wait for that configuration.
@@ -57,8 +59,8 @@ pub struct Network {
     source: String,
     /// The last known contents of `berth-node`, which are used to restore it if it is deleted.
     last: Option<Data>,
-    /// True if the cluster's network mode is already fixed, either by `berth-node` or by an older
-    /// release that has run here.
+    /// True if the cluster's network mode is already fixed. That is the case if the ConfigMap
+    /// `berth-node` records a mode, or if an older release of Berth has run in this cluster.
     is_decided: bool,
     service_cidrs_asked: Option<Instant>,
     first_install: FirstInstall,
@@ -161,15 +163,17 @@ impl Network {
             match known.as_ref().or(decided.as_ref()) {
                 Some(decision) => {
                     values.complete(decision);
-                    // Copy the chosen subnets and settings into the previous configuration. A new
-                    // decision overrides what an earlier install recorded, and a stored decision
-                    // replaces a lost `berth-node`.
+                    // Copy the automatically chosen subnets and settings into `before`, the
+                    // previous configuration. This is needed in two cases. A decision that was just
+                    // made must override what an earlier install recorded. And if `berth-node` was
+                    // lost, the stored decision takes its place.
                     if decided.is_some() || before.is_empty() {
                         before.extend(decision.clone());
                     }
                 }
-                // Nothing is decided yet, so a standby leaves `berth-node` alone. Agents may still
-                // be running with an earlier install's version of it.
+                // The subnets have not been chosen yet, and only the leading operator can choose
+                // them. So a standby operator leaves `berth-node` unchanged, because agents of an
+                // earlier install may still be using it.
                 None if stored.is_some() && leader.is_none() => return Ok(()),
                 None => {}
             }
@@ -209,9 +213,9 @@ impl Network {
         Ok(())
     }
 
-    /// Tries to choose the subnets and network settings for an install without subnets, and returns
-    /// them as `berth-node` entries. If that is not possible yet, it reports the reason as a
-    /// cluster problem and returns `None`.
+    /// Tries to choose the subnets and network settings when the Helm values list no subnets.
+    /// Returns them as entries for the ConfigMap `berth-node`. If no choice is possible yet, it
+    /// reports the reason to the servers and returns `None`.
     async fn decide(
         &mut self,
         values: &Values,
@@ -236,7 +240,8 @@ impl Network {
     }
 
     /// Returns the cluster's Service CIDRs, which are looked up at most once a minute. If the
-    /// lookup finds none, the recorded ones are used, because the overlay also works without them.
+    /// lookup finds none, it returns those recorded in `berth-node`. An empty result is not an
+    /// error, because the overlay network also works without them.
     async fn service_cidrs(&mut self, choice: &Choice, record: &Data) -> Vec<String> {
         let is_fresh = |asked: Instant| asked.elapsed() < SERVICE_CIDRS_EVERY;
         if choice.needs_service_cidrs() && !self.service_cidrs_asked.is_some_and(is_fresh) {

@@ -18,9 +18,11 @@ use crate::objects::Object;
 /// The number of objects per page of a list, the same as in client-go. Larger pages strain the API
 /// server, and smaller ones make the list slower.
 const PAGE_SIZE: u32 = 500;
-/// The server-side timeout of each watch. If no object changes, the end of a watch is the only sign
-/// that it still works. The timeout is short because the agents need several such signs within the
-/// time after which their Service data expires.
+/// The server-side timeout of each watch.
+///
+/// If no object changes, the regular end of a watch is the only sign that it still works. The
+/// agents stop using their Service data if no such sign arrives for a while. The timeout is short,
+/// so that several watches end within that time.
 const WATCH_FOR: Duration = Duration::from_secs(5);
 /// The timeout for one page of a list. A page of large pods from a busy API server can take several
 /// seconds.

@@ -22,8 +22,11 @@ const CAPABILITIES: [&str; 8] = [
     "portMappings",
 ];
 
-/// Parses and validates the JSON stored under [`KEY`]. Returns `None` for `null`, which is how the
-/// chart turns the setting off. Omitting the key would keep the recorded setting instead.
+/// Parses and validates the JSON stored under [`KEY`]. Returns `None` if the text is missing or
+/// `null`.
+///
+/// The chart writes `null` to turn the setting off. It cannot simply omit the key, because the
+/// operator would then keep the previous setting.
 pub fn read(text: Option<&String>) -> Result<Option<Beside>, String> {
     let setting: Value = serde_json::from_str(text.map_or("null", String::as_str))
         .map_err(|error| format!("{KEY} is not JSON ({error}); set the value again"))?;
@@ -41,8 +44,9 @@ pub fn read(text: Option<&String>) -> Result<Option<Beside>, String> {
     Ok(Some(beside))
 }
 
-/// Parses `given`, and fills its empty lists from `chosen`, the setting that the operator chose
-/// during the install. Returns `None` if neither names the ranges of another network.
+/// Parses the user's `network.beside` setting from `given`. Lists that the user left empty are
+/// filled from `chosen`, which the operator chose automatically during the install. Returns `None`
+/// if neither setting lists the other network's CIDRs.
 pub fn complete(given: &str, chosen: Option<&String>) -> Result<Option<Beside>, String> {
     let Ok(mut beside) = Beside::parse(&serde_json::from_str(given).unwrap_or_default()) else {
         return read(Some(&given.to_owned()));
@@ -71,8 +75,10 @@ pub fn to_json(beside: &Beside) -> Value {
 }
 
 /// Adds the `beside` setting and the needed capabilities to berth-cni's entry in the CNI
-/// configuration. The capabilities override the Helm value `network.plugin`, which must not affect
-/// the other network's pods.
+/// configuration.
+///
+/// The capabilities are turned on even if the Helm value `network.plugin` turns them off. That
+/// value is meant for Berth's pods, and must not affect the other network's pods.
 pub fn configure(plugin: &mut Map<String, Value>, beside: &Beside) {
     plugin.insert("beside".to_owned(), to_json(beside));
     if let Some(Value::Object(declared)) = plugin.get_mut("capabilities") {

@@ -1,8 +1,10 @@
-//! Forwards the kubelets' events about sandboxes whose network setup failed to Berth's servers.
-//! These events are the only place that shows failures of every plugin in a CNI configuration.
+//! Watches the kubelets' events about pod sandboxes whose network setup failed, and forwards them
+//! to Berth's servers. Only these events show a failure of any plugin in the CNI configuration, not
+//! just of Berth's.
 //!
-//! The API server does not cache events, so this module keeps one long watch, whereas a `Follower`
-//! would open a new one every few seconds. A `Cache` would need permission to list all events.
+//! The module keeps one long watch of its own. A `Follower` would open a new watch every few
+//! seconds, which is costly because the API server does not cache events. A `Cache` would need
+//! permission to list all events.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -24,7 +26,8 @@ use crate::runner::Runner;
 /// The client-side time limit of one watch. The API server normally ends the watch slightly
 /// earlier.
 const ENDED_WITHIN: Duration = Duration::from_secs(300);
-/// The pause between two watches. A watch that lasts this long also counts as working.
+/// The pause between two watches. It is also how long a watch must stay open before it counts as
+/// successful.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// Runs forever, reporting each pod's latest sandbox failure to the servers.
@@ -38,8 +41,8 @@ pub async fn report(
     let mut task = runner.task("watch events for pods that get no network");
     loop {
         let mut seen = BTreeSet::new();
-        // Record success once the watch has lasted for `PAUSE`, because the API server would have
-        // rejected it immediately.
+        // If the API server rejects a watch, it does so immediately. So record success once the
+        // watch has stayed open for `PAUSE`.
         let time_limit = async {
             sleep(PAUSE).await;
             task.record(Ok::<_, Failure>(()));

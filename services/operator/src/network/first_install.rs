@@ -1,9 +1,9 @@
 //! Handles an install whose Helm values have no subnets. It inspects the cluster, lets [`decide`]
-//! choose the subnets and network settings, and stores the result.
+//! choose the subnets and network settings, and stores the result in the ConfigMap [`DECISION`].
 //!
-//! The agents' pods wait for the ConfigMap [`DECISION`], so no node is changed before it exists.
-//! The chart's ConfigMap owns it, so it survives upgrades, but an install after an uninstall
-//! decides again.
+//! The agents' pods wait for that ConfigMap, so no node is changed before the choice is made. Its
+//! owner is the chart's ConfigMap. So the choice survives upgrades, but is deleted by an uninstall
+//! and made again by the next install.
 
 mod cluster;
 mod decide;
@@ -29,11 +29,12 @@ use decide::Doubt;
 
 pub const DECISION: &str = "berth-decision";
 const AGENTS: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=agent";
-/// The longest pause between two inspections of the cluster. The pause grows to this value because
-/// each inspection reads all nodes and pods.
+/// The longest pause between two attempts to choose the subnets. Each attempt reads all nodes and
+/// pods, so the pause starts short and grows to this value.
 const LOOK_EVERY: Duration = Duration::from_secs(20);
-/// The longest pause between two surveys of the nodes' networks. The pause grows to this value
-/// because a new survey deletes and recreates every pending agent pod.
+/// The longest pause between two surveys of the nodes' networks. A survey runs in an init container
+/// of each agent pod, so repeating it means deleting all pending agent pods. That is costly, so the
+/// pause starts short and grows to this value.
 const SURVEY_EVERY: Duration = Duration::from_secs(300);
 
 /// A subnet that Berth has chosen automatically, with the same keys as in the Helm values.

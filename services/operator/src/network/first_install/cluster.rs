@@ -29,11 +29,12 @@ const PAGE_SIZE: u32 = 500;
 /// are chosen.
 #[derive(Debug, Default)]
 pub struct Cluster {
-    /// True if an agent has already started without waiting for this decision, so this is not a
-    /// first install.
+    /// True if an agent has already started without waiting for the subnets to be chosen. In that
+    /// case this is not a first install.
     pub has_agents: bool,
-    /// Maps each node to its report about its existing network, or to `None` if its agent pod has
-    /// not reported yet. Unreachable nodes are omitted.
+    /// Maps each node's name to what the `survey` init container found out about the node's
+    /// existing network. The value is `None` if that container has not reported yet. Unreachable
+    /// nodes are omitted.
     pub surveys: BTreeMap<String, Option<Survey>>,
     /// True if the agents' DaemonSet has created all its pods.
     pub has_all_pods: bool,
@@ -56,8 +57,8 @@ pub struct Cluster {
     /// Maps the address of each running pod that does not use the host network to the pod's
     /// namespace and name.
     pub pods: BTreeMap<IpNet, String>,
-    /// True if the existing pod network uses its own kinds of policy objects, or encrypts its
-    /// traffic.
+    /// True if the existing pod network has security features of its own: it uses its own kinds of
+    /// network policy objects, or encrypts its traffic.
     pub is_protected: bool,
 }
 
