@@ -1,10 +1,10 @@
-//! The agent that runs on every node. It serves the CNI plugin, renews the node's session with the
-//! servers, and maintains the pods' interfaces and the routes to pods on other nodes. It also
+//! The agent that runs on every node. It serves the CNI plugin, and renews the node's session with
+//! the servers. It maintains the pods' interfaces and the routes to pods on other nodes. It also
 //! fences (blocks) addresses that may have moved to another node.
 //!
 //! The agent knows nothing of Kubernetes, of clouds, or of which addresses are free. The servers
-//! make those decisions, and the agent configures the kernel to enforce them. Read `OVERVIEW.md`
-//! first.
+//! deal with all of those, and the agent configures the kernel to enforce their decisions. Read
+//! `OVERVIEW.md` first.
 
 // The standard print macros panic if the output pipe is closed. See berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -33,7 +33,8 @@ mod keepalive;
 mod scan;
 mod terway;
 
-// The kernel state that the agent maintains, and the runner that schedules its repair.
+// `features` has one module for each kind of kernel state that the agent maintains. `runner`
+// schedules their periodic repairs.
 mod features;
 mod runner;
 

@@ -26,11 +26,12 @@ fn main() -> ExitCode {
     }
 }
 
-/// Re-executes the program with `MALLOC_ARENA_MAX=1`, unless that variable is already set.
+/// Re-executes the program with `MALLOC_ARENA_MAX=1`, unless that variable is already set. This
+/// makes all threads share one heap, which saves memory.
 ///
-/// By default glibc gives each thread its own heap, and each heap retains its peak memory. Without
-/// unsafe code, this can only be changed through the environment at program start. If the exec
-/// fails, the agent continues and just uses more memory.
+/// By default glibc gives each thread its own heap, and each heap keeps the most memory that it
+/// ever needed. Without unsafe code, the only way to change that is an environment variable that
+/// glibc reads at startup. If the exec fails, the agent continues and just uses more memory.
 fn share_one_heap() {
     if env::var_os(ARENAS).is_none()
         && let Ok(program) = env::current_exe()

@@ -30,8 +30,8 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
     host_local::release(request);
     let mut attachment = request.attachment();
     if config.beyond_limits.is_some() {
-        // The network's name is too long to have been used in the ADD, so the network was renamed
-        // since. Leave the name out, so that the servers find the sandbox by its ID.
+        // No ADD can have succeeded with such a long network name, so any earlier ADD must have
+        // used another name. Leave the name out, so that the servers find the sandbox by its ID.
         attachment.network.clear();
     }
     let release = ReleaseRequest {
@@ -40,8 +40,9 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
         boot_id: request::boot_id()?,
         machine_id: berth_conventions::machine::lasting_id(),
         invoked_at_ms: request.invoked_at_ms,
-        // The key and `invoked_at_ms` are enough to order this DEL relative to ADDs. The client
-        // fills in the deadline, and the agent adds its session.
+        // The other fields keep their defaults: the client fills in the deadline, and the agent
+        // adds its session. The attachment and `invoked_at_ms` are enough to tell whether this DEL
+        // came before or after an ADD.
         ..ReleaseRequest::default()
     };
     let (container, interface) = (&environment.container_id, &environment.interface);
@@ -64,8 +65,8 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
     Ok(())
 }
 
-/// Returns true if the call got no response at all. A refusal counts as a response, because it
-/// shows that the agent is running.
+/// Returns true if the call got no response at all. If the agent rejected the request, that counts
+/// as a response, because it shows that the agent is running.
 fn is_silence(error: &Error) -> bool {
     match error {
         Error::Unreachable { .. } => true,

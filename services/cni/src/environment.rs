@@ -51,8 +51,8 @@ pub struct Environment {
     pub arguments: String,
     /// The W3C trace context from `TRACEPARENT`, if the runtime is tracing this call.
     pub trace_parent: Option<String>,
-    /// An error message if the container ID is longer than Berth allows. No ADD can have succeeded
-    /// with such an ID.
+    /// An error message, set if the container ID is longer than Berth allows. Every ADD fails with
+    /// such an ID, so the container cannot have an address.
     pub beyond_limits: Option<String>,
 }
 

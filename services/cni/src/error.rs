@@ -1,5 +1,5 @@
-//! The plugin's errors: the table of CNI error codes, and the mapping from a server's refusal to a
-//! code.
+//! The plugin's errors. Lists the CNI error codes, and maps each reason for which a server can
+//! refuse a request to one of those codes.
 
 use std::fmt;
 
@@ -29,15 +29,17 @@ pub enum Code {
     NotAvailable = 50,
     /// The subnet has no free address.
     Exhausted = 100,
-    /// All unused addresses were released recently, and are still in their cooling period.
+    /// Every unused address was released only recently. A released address must wait out a cooling
+    /// period before another pod can get it.
     Cooling = 101,
-    /// The node has reached its limit of addresses or ENIs.
+    /// The node has reached its limit of addresses, or of cloud network interfaces (ENIs).
     NodeFull = 102,
     /// No vSwitch (subnet) is available to this node.
     NoVSwitch = 103,
     /// Another pod still uses the requested address.
     HeldByLiveHolder = 104,
-    /// The static address cannot move until its previous pod is confirmed to be gone.
+    /// The pod's static address still belongs to a previous pod. It cannot be handed over until
+    /// that pod is confirmed to be gone.
     HandOverPending = 105,
     /// The servers are reachable, but have no leader.
     NoLeader = 108,
@@ -133,8 +135,10 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Maps a server's refusal to a CNI error code. Code 3 (container unknown) is never used: it tells
-/// the runtime that no cleanup is needed, but a failed ADD may have allocated an address.
+/// Maps the reason why a server refused a request to a CNI error code.
+///
+/// CNI code 3 (container unknown) is never used. It tells the runtime that no cleanup is needed,
+/// but a failed ADD may have allocated an address.
 fn code_of(refusal: &Refusal) -> Code {
     match refusal.code() {
         RefusalCode::Invalid => invalid(&refusal.field),

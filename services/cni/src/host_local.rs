@@ -33,8 +33,9 @@ pub fn leases(request: &Request) -> Option<HostLocalLeases> {
     })
 }
 
-/// Deletes the `host-local` lease files of this attachment. `host-local` cannot do that itself,
-/// because it no longer receives the DELs.
+/// Deletes this attachment's lease files, if the `host-local` IPAM plugin once gave it an address.
+/// Berth has replaced `host-local`, so that plugin no longer receives the DELs and cannot delete
+/// the files itself.
 pub fn release(request: &Request) {
     let (container, interface) = (
         &request.environment.container_id,

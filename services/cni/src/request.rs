@@ -33,8 +33,9 @@ pub struct Request {
     pub started: Instant,
 }
 
-/// Returns the kernel's boot ID. Together with `invoked_at_ms`, it lets the servers determine which
-/// of two calls came later.
+/// Returns the kernel's boot ID. The servers compare the `invoked_at_ms` of two calls to tell which
+/// came later. That time counts from the node's boot, so they also need to know which boot it
+/// refers to.
 pub fn boot_id() -> Result<String, Error> {
     let read = fs::read_to_string(BOOT_ID_FILE);
     let text = read.map_err(|error| Error::new(Code::Io, format!("{BOOT_ID_FILE}: {error}")))?;
@@ -116,9 +117,12 @@ impl Request {
         })
     }
 
-    /// Returns the options with which the agent sets up the pod's interface. Even if another plugin
-    /// is the main one, the agent must create the VLAN of a pod on a trunk ENI, because an IPAM
-    /// result cannot carry a VLAN ID.
+    /// Returns the options with which the agent sets up the pod's interface.
+    ///
+    /// If berth-cni is only the IPAM plugin, the agent is asked to set up nothing but the pod's
+    /// VLAN, if it has one. A pod has a VLAN if it uses its own cloud network interface (ENI)
+    /// through the node's trunk ENI. The main plugin cannot create that VLAN, because an IPAM
+    /// result has no field for a VLAN ID.
     fn link(&self) -> Option<LinkOptions> {
         let has_agent = matches!(self.config.ipam.server, Server::Socket(_));
         let vlan_only = has_agent.then(|| LinkOptions {
@@ -130,7 +134,7 @@ impl Request {
 }
 
 /// Parses the requested addresses, such as "10.0.3.7" or "10.0.3.7/24". A prefix length is ignored,
-/// because the vSwitch determines it.
+/// because the pod always gets the prefix length of its subnet.
 fn addresses(requested: &Requested) -> Result<Vec<IpAddr>, Error> {
     let texts = requested.texts.iter().map(String::as_str);
     parse::addresses(texts).map_err(|error| Error::config(format!("{}: {error}", requested.key)))

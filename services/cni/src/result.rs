@@ -10,8 +10,9 @@ use crate::config::{Route, SpecVersion};
 use crate::error::{Code, Error};
 use crate::request::Request;
 
-/// Builds the result for berth-cni as an IPAM plugin, with IPv4 first. It has no `interfaces`, and
-/// no `interface` index in `ips`, because the main plugin adds those.
+/// Builds the ADD's result when berth-cni is only the IPAM plugin. IPv4 addresses come first. The
+/// result has no `interfaces`, and no `interface` index in `ips`, because the main plugin adds
+/// those.
 pub fn success(
     version: SpecVersion,
     addresses: &[AssignedAddress],
@@ -31,8 +32,8 @@ pub fn success(
     Ok(object)
 }
 
-/// Builds the result for berth-cni as the main plugin. The pod's interfaces, addresses and routes
-/// are appended to the previous plugins' result.
+/// Builds the ADD's result when berth-cni is the main plugin. The pod's interfaces, addresses and
+/// routes are appended to the result of the previous plugins.
 pub fn with_link(request: &Request, link: &PodLink) -> Result<Value, Error> {
     let (version, environment) = (request.config.version, &request.environment);
     let mut result = request

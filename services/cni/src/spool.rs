@@ -26,8 +26,8 @@ pub fn is_there(socket: &str) -> bool {
 pub fn leave(socket: &str, release: &ReleaseRequest) -> io::Result<()> {
     let folder = folder(socket);
     let attachment = release.attachment.clone().unwrap_or_default();
-    // The file name is unambiguous and not hidden, because neither part contains a colon, and a
-    // container ID cannot start with a dot.
+    // Neither part contains a colon, so the file name is unambiguous. A container ID cannot start
+    // with a dot, so the file is never hidden (the agent ignores hidden files).
     let name = format!("{}:{}", attachment.container_id, attachment.interface);
     // Write to a hidden file first and then rename it. The agent ignores hidden files, so it never
     // reads a partial DEL.

@@ -8,9 +8,11 @@ use crate::config::SpecVersion;
 use crate::error::{Code, Error};
 use crate::request::Request;
 
-/// Succeeds without output if Berth can serve an ADD, and otherwise fails with code 50 and the
-/// reason. Code 51 (existing pods are affected too) is never used, because running pods do not
-/// depend on Berth being available.
+/// Succeeds without output if Berth can serve an ADD. Otherwise fails with CNI code 50 and the
+/// reason.
+///
+/// CNI code 51 would mean that existing pods are affected too. It is never used, because running
+/// pods do not depend on Berth being available.
 pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     let Request { config, .. } = request;
     config.version.must_have("STATUS", SpecVersion::V1_1_0)?;

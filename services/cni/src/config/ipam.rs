@@ -37,7 +37,7 @@ pub(super) const DEADLINE_DEFAULT_MS: u64 = 30_000;
 /// The maximum number of server endpoints. This is generous, because a cluster has three or five
 /// servers.
 const ENDPOINTS_MAX: usize = 16;
-/// The maximum length of a node's name, which is that of a DNS name.
+/// The maximum length of a node's name. It equals the maximum length of a DNS name.
 const NODE_BYTES_MAX: usize = 253;
 /// The maximum length of the name of a cluster or a vSwitch.
 pub(super) const NAME_BYTES_MAX: usize = 63;
@@ -53,7 +53,7 @@ pub struct Ipam {
     /// The node's name, from the key `node`. Defaults to the hostname in lower case, as in the
     /// kubelet.
     pub node: String,
-    /// The vSwitch to allocate from. If empty, the server chooses one.
+    /// The name of the vSwitch (subnet) to allocate from. If empty, the server chooses one.
     pub vswitch: String,
     /// The time limit for the whole call, from the key `deadline_ms`. It counts from the start of
     /// this process.
@@ -62,11 +62,13 @@ pub struct Ipam {
     pub cluster: String,
     /// The routes to add to the pod, which are passed on to the main plugin.
     pub routes: Vec<Route>,
-    /// Whether STATUS fails when the only problem is that no address is left. Off by default,
-    /// because the kubelet would then mark the whole node as not ready, although its running pods
-    /// are healthy.
+    /// Whether the CNI command STATUS fails when the only problem is that no address is left.
+    ///
+    /// Off by default. A failing STATUS makes the kubelet mark the whole node as not ready,
+    /// although its running pods are healthy.
     pub status_fails_when_full: bool,
-    /// The settings from all other keys, which are those of Whereabouts and `host-local`.
+    /// The settings from the remaining keys in `ipam`. Berth accepts these keys for compatibility
+    /// with the IPAM plugins Whereabouts and `host-local`.
     pub definition: Definition,
 }
 

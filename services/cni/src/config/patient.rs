@@ -19,8 +19,8 @@ use crate::error::Error;
 
 impl Config {
     /// Parses the configuration like [`Config::read`], but falls back to the usable parts if it is
-    /// invalid. The servers then find the sandbox by its ID. Fails only if no agent or server to
-    /// contact can be found.
+    /// invalid. Even if the network's name is lost, the servers can find the sandbox by its ID.
+    /// Fails only if we cannot tell which agent or server to contact.
     pub fn read_patiently(input: &Value) -> Result<Self, Error> {
         Self::read(input).or_else(|error| {
             let config =
