@@ -44,8 +44,8 @@ pub struct Arguments {
         default_value = "/run/berth/agent.sock"
     )]
     pub socket: PathBuf,
-    /// Directory for the agent's state: its pods, its warm addresses, and requests queued for the
-    /// servers
+    /// Directory for the agent's state: its pods, the addresses allocated in advance for new pods,
+    /// and requests queued for the servers
     #[arg(
         long,
         global = true,
@@ -54,7 +54,8 @@ pub struct Arguments {
         default_value = "/var/lib/berth-agent"
     )]
     pub state_dir: PathBuf,
-    /// Where the agent looks for Terway's files, in var/lib/cni and run/eni
+    /// Root directory under which the agent looks for the files of Terway, Alibaba Cloud's CNI
+    /// plugin. It reads var/lib/cni and run/eni there
     #[arg(
         long,
         env = "BERTH_AGENT_TERWAY_ROOT",
@@ -69,12 +70,12 @@ pub struct Arguments {
     /// ID, else the node's name]
     #[arg(long, env = "BERTH_NODE_IDENTITY", value_name = "ID")]
     pub identity: Option<String>,
-    /// Use Berth only for secondary networks: a node that registers itself needs no subnet yet, and
-    /// keeps no warm addresses
+    /// Use Berth only for secondary networks. The node can then register itself before a subnet
+    /// exists, and keeps no addresses ready for new pods
     #[arg(long, env = "BERTH_AGENT_SECONDARY_ONLY")]
     pub secondary_only: bool,
-    /// How long to probe a routed network for another host that uses a new pod's address, in
-    /// milliseconds; 0 turns the probe off
+    /// How long to check whether another host already uses a new pod's address, in milliseconds.
+    /// Applies to routed networks; 0 turns the check off
     #[arg(
         long,
         env = "BERTH_AGENT_PROBE_MS",
@@ -83,26 +84,28 @@ pub struct Arguments {
         value_parser = clap::value_parser!(u64).range(..=5_000)
     )]
     pub probe_ms: u64,
-    /// A subnet of routed or overlay pods, if berth-cni is the main plugin. The node keeps a route
-    /// to it even without a local pod in it. Repeat it, or separate by commas
+    /// A subnet for pods in routed or overlay mode, used if berth-cni is the main plugin. The node
+    /// keeps a route to this subnet even if none of its own pods is in it. Repeat it, or separate
+    /// by commas
     #[arg(long = "pod-cidr", env = "BERTH_AGENT_POD_CIDRS", value_delimiter = ',', value_name = "CIDR", value_parser = berth_address::parse::network)]
     pub pod_cidrs: Vec<IpNet>,
-    /// A pod range of another network plugin in this cluster, such as Flannel or Calico. Its pods
-    /// and Berth's then reach each other under their own addresses. Repeat it, or separate by
+    /// A pod range of another network plugin in this cluster, such as Flannel or Calico. That
+    /// plugin's pods and Berth's pods then reach each other without NAT. Repeat it, or separate by
     /// commas
     #[arg(long, env = "BERTH_AGENT_BESIDE_CIDRS", value_delimiter = ',', value_name = "CIDR", value_parser = optional_network)]
     pub beside_cidrs: Vec<OptionalNetwork>,
-    /// The interface that leads to the other nodes, if berth-cni is the main plugin [default: the
-    /// one that has --node-ip; else, with an overlay, the one that leads to the servers; else that
-    /// of the default route]
+    /// The interface that leads to the other nodes, used if berth-cni is the main plugin [default:
+    /// the interface that has --node-ip; else, with an overlay, the one that leads to the servers;
+    /// else the default route's interface]
     #[arg(long, env = "BERTH_AGENT_UPLINK", value_name = "NAME")]
     pub uplink: Option<String>,
     /// This node's IP addresses in Kubernetes, the primary one first. Repeat it, or separate by
     /// commas
     #[arg(long = "node-ip", env = "BERTH_AGENT_NODE_IPS", value_delimiter = ',', value_name = "ADDRESS", value_parser = optional_address)]
     pub node_ips: Vec<OptionalAddress>,
-    /// The cluster IP of the Service "kubernetes", which no subnet may make unreachable. With it,
-    /// --pod-cidr gets its route only once the servers have that subnet
+    /// The cluster IP of the Service "kubernetes". The agent makes sure that no pod subnet makes
+    /// this address unreachable. If set, the route for a --pod-cidr is added only once that subnet
+    /// exists on the servers
     #[arg(long, env = "BERTH_AGENT_API_SERVICE_IP", value_name = "ADDRESS")]
     pub api_service_ip: Option<String>,
     /// How to reach pods on other nodes, for networks whose CNI configuration has "mode": "overlay"
@@ -121,35 +124,37 @@ pub struct Arguments {
     /// The overlay's UDP port, the same on all nodes
     #[arg(long, env = "BERTH_AGENT_VXLAN_PORT", value_name = "PORT", default_value_t = 4789, value_parser = clap::value_parser!(u16).range(1..))]
     pub vxlan_port: u16,
-    /// An unused kernel routing table into which the agent writes the routes that it announces by
-    /// BGP, for a routing daemon on the node; 0 turns this off
+    /// An unused kernel routing table. The agent copies the routes that it announces by BGP into
+    /// this table, so that a routing daemon on the node can read them; 0 turns this off
     #[arg(long, env = "BERTH_AGENT_BGP_ROUTE_TABLE", value_name = "NUMBER", default_value_t = 0, value_parser = berth_datapath::route_export::parse_table)]
     pub bgp_route_table: u32,
-    /// Whether to ping the next hop and the BGP peers from each announced address, to find out
-    /// whether they reach it
+    /// Whether to check that each address that this node announces is reachable, by pinging the
+    /// next hop and the BGP peers from that address
     #[arg(long, env = "BERTH_AGENT_PROBE_ANNOUNCED", value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set, value_parser = clap::builder::BoolishValueParser::new())]
     pub probe_announced: bool,
     /// Whether to enforce Kubernetes NetworkPolicies, for pods whose main plugin is berth-cni
     #[arg(long, env = "BERTH_AGENT_NETWORK_POLICY", value_enum, ignore_case = true, default_value_t = NetworkPolicy::Off)]
     pub network_policy: NetworkPolicy,
-    /// Whether to record who calls whom, for `berthctl flows`, `enrich` and `whohas`. The records
-    /// stay in --state-dir
+    /// Whether to record the pods' connections, for `berthctl flows`, `enrich` and `whohas`. The
+    /// records stay in --state-dir
     #[arg(long, env = "BERTH_AGENT_FLOWS", value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", action = clap::ArgAction::Set, value_parser = clap::builder::BoolishValueParser::new())]
     pub flows: bool,
-    /// The most disk space for those records, in MiB. The oldest are deleted first
+    /// The maximum disk space for the records of --flows, in MiB. The oldest are deleted first
     #[arg(long, env = "BERTH_AGENT_FLOWS_SIZE_MIB", value_name = "MIB", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=16_384))]
     pub flows_size_mib: u64,
-    /// Whether to write the flows to stdout as JSON lines, with their pods' names. It needs --flows
+    /// Whether to write the recorded connections to stdout as JSON lines, including the pods'
+    /// names. Requires --flows
     #[arg(long, env = "BERTH_AGENT_FLOWS_EXPORT", value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", action = clap::ArgAction::Set, value_parser = clap::builder::BoolishValueParser::new())]
     pub flows_export: bool,
     /// How the node forwards the packets of pods whose main plugin is berth-cni
     #[arg(long, env = "BERTH_AGENT_DATA_PATH", value_enum, ignore_case = true, default_value_t = DataPath::V1)]
     pub data_path: DataPath,
-    /// Another plugin than berth-cni is the main plugin, so --data-path auto means v1
+    /// Set this if berth-cni is only the IPAM plugin, and another plugin creates the pods'
+    /// interfaces. --data-path auto then means v1
     #[arg(long, env = "BERTH_AGENT_IPAM_ONLY")]
     pub ipam_only: bool,
-    /// A directory on a bpf file system, for the maps of DataPath V2. It must persist across
-    /// restarts of the agent
+    /// A directory on a bpf file system, for the eBPF maps of DataPath V2 (--data-path v2). It must
+    /// persist across restarts of the agent
     #[arg(
         long,
         global = true,
@@ -170,12 +175,13 @@ pub struct Arguments {
         default_value = "/sys/fs/cgroup"
     )]
     pub cgroup: PathBuf,
-    /// If the node shares its kernel, as in kind, uses only the node's own cgroup below --cgroup.
-    /// For an agent in a pod with hostPID
+    /// Finds the node's own cgroup below --cgroup, and uses only that one, if several nodes share a
+    /// kernel (as in kind). The agent must run in a pod with hostPID
     #[arg(long, env = "BERTH_AGENT_FIND_CGROUP")]
     pub find_cgroup: bool,
-    /// Terway's ConfigMap eni-config: its mounted directory, its JSON, or only its eni_conf. The
-    /// log shows how each key is handled
+    /// The ConfigMap eni-config of Terway, Alibaba Cloud's CNI plugin. Give the directory where it
+    /// is mounted, a file with its JSON, or a file with only its eni_conf. The log shows how each
+    /// key is handled
     #[arg(long, env = "BERTH_AGENT_ENI_CONFIG", value_name = "PATH")]
     pub eni_config: Option<PathBuf>,
     /// Prints how each key of --eni-config is handled, and exits
@@ -255,8 +261,8 @@ pub enum Command {
 /// Options of `clean-up`.
 #[derive(Clone, Debug, Args)]
 pub struct CleanUp {
-    /// Also removes this CNI configuration, once no pod uses Berth or another plugin has a
-    /// configuration beside it
+    /// Also removes this CNI configuration file, as soon as no pod uses Berth or another network
+    /// plugin has a configuration in the same directory
     #[arg(long, env = "BERTH_AGENT_CONFLIST", value_name = "FILE")]
     pub conflist: Option<PathBuf>,
     /// Also removes berth-cni from this directory, unless another configuration may call it
@@ -267,15 +273,16 @@ pub struct CleanUp {
         requires = "conflist"
     )]
     pub cni_bin_dir: Option<PathBuf>,
-    /// Also removes every file that the chart has installed. All these paths are then the parent
-    /// process', which for a container with hostPID is the runtime's shim
+    /// Also removes every file that the Helm chart installed on the node. All of these paths are
+    /// then resolved in the parent process's root directory. In a container with hostPID, the
+    /// parent is the runtime's shim, which sees the host's files
     #[arg(long, env = "BERTH_AGENT_INSTALLED_FILES")]
     pub installed_files: bool,
-    /// Runs one stage, as the chart does on all nodes. It does nothing if an agent has started
-    /// again [default: start, then finish]
+    /// Runs only one stage of the clean-up, as the Helm chart does on all nodes. The stage does
+    /// nothing if an agent has started again [default: start, then finish]
     #[arg(long, value_enum, ignore_case = true)]
     pub stage: Option<Stage>,
-    /// The stage start writes the number of pods that still use Berth to this file
+    /// A file to which the stage "start" writes the number of pods that still use Berth
     #[arg(long, value_name = "FILE")]
     pub pod_count_file: Option<PathBuf>,
 }
@@ -283,12 +290,12 @@ pub struct CleanUp {
 /// The values of `clean-up --stage`, which splits the removal of Berth from a node into steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Stage {
-    /// Removes DataPath V2, and what no running pod needs
+    /// Removes DataPath V2, and everything else that the running pods do not need
     Start,
-    /// Cleans up after each pod that ends, and exits after the node's last one
+    /// Cleans up after each pod that ends, and exits when the node's last Berth pod has ended
     Wait,
-    /// Removes the rest, unless the node has pods. It then no longer reaches Berth's pods on other
-    /// nodes
+    /// Removes everything that is left, unless pods on this node still use Berth. Afterwards the
+    /// node cannot reach Berth's pods on other nodes
     Finish,
 }
 
@@ -300,7 +307,8 @@ pub enum DataPath {
     /// eBPF where possible, including Service load balancing at the socket. A node that cannot use
     /// it reports an error
     V2,
-    /// As much of v2 as is safe on this node. A node that uses less is healthy, and says why
+    /// Uses as much of v2 as is safe on this node. If the node cannot use all of v2, it reports the
+    /// reason but still counts as healthy
     Auto,
 }
 
@@ -360,8 +368,8 @@ impl Arguments {
             uplink: self.uplink.clone().filter(|name| !name.is_empty()),
             servers: endpoints.filter_map(|endpoint| resolve(endpoint)).collect(),
             node_ips,
-            // Ignore a value that is not an IP address. In some clusters, the variable from which
-            // the Helm chart copies it holds a host name.
+            // Ignore a value that is not an IP address. The Helm chart copies this option from an
+            // environment variable, which in some clusters holds a host name.
             api_service_ip: self
                 .api_service_ip
                 .as_ref()

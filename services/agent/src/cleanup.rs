@@ -50,10 +50,10 @@ struct Recorded {
 #[derive(PartialEq, Eq)]
 struct Usage {
     pod_count: usize,
-    /// The addresses of pods that have ended, unless a running pod also has them.
+    /// The addresses of pods that have ended. An address that a running pod also has is left out.
     ended: BTreeSet<IpAddr>,
-    /// Berth's conflists that can be removed, because the runtime would fall back to another
-    /// plugin's configuration.
+    /// Berth's conflists that are safe to remove, because the runtime would then fall back to
+    /// another plugin's configuration.
     succeeded: Vec<PathBuf>,
 }
 
@@ -116,8 +116,9 @@ fn recorded(state_dir: &Path) -> io::Result<Vec<Recorded>> {
 }
 
 impl Cleaner<'_> {
-    /// Removes the parts that would misbehave without a running agent, such as the eBPF fast path
-    /// and the fences that need renewal. Also removes whatever no running pod needs.
+    /// Removes the parts of Berth that would misbehave without a running agent. These include the
+    /// eBPF fast path, and the rules that block a static address unless the agent keeps renewing
+    /// its lease. Also removes everything that the running pods do not need.
     fn start(&self, bpf_dir: &Path) -> Result<String, Error> {
         berth_datapath::remove_fast_path(bpf_dir)?;
         self.lift_fences()?;
@@ -161,8 +162,8 @@ impl Cleaner<'_> {
         features::remove_all()?;
         berth_datapath::ReversePathFilters::open(self.state_dir, &clock::boot_id()?).restore()?;
         self.files.remove_all()?;
-        // Remove the node's saved ledger position, so that a later installation does not try to
-        // recover from it.
+        // Remove the file that records how much of the servers' database (the ledger) this node has
+        // seen. Otherwise a later installation would try to recover that old data.
         files::remove(&self.state_dir.join(crate::session::ledger::FILE))?;
         Ok("Removed Berth's network from this node.".into())
     }
@@ -198,9 +199,11 @@ impl Cleaner<'_> {
         Ok(())
     }
 
-    /// Removes the fences that would block pods' static addresses when their leases expire, because
-    /// no agent will renew those leases. An address whose lease has already expired stays blocked,
-    /// since it may have moved to another node.
+    /// Removes the fences from the pods' static addresses. A fence blocks an address when the
+    /// node's lease on it expires, and after the clean-up no agent will renew that lease.
+    ///
+    /// If a lease has already expired, its address stays blocked, because it may have moved to
+    /// another node.
     fn lift_fences(&self) -> Result<(), Error> {
         let mut are_all_lifted = true;
         for one in self

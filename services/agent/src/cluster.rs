@@ -1,5 +1,5 @@
-//! Keeps the node's copy of the cluster's network state (nodes, subnets, and the node of each pod
-//! address), and the routes to other nodes that are derived from it.
+//! Keeps the node's copy of the cluster's network state: the nodes, the subnets, and which node has
+//! each pod address. Also keeps the kernel's routes to other nodes in line with that state.
 
 pub mod mirror;
 pub mod routes;
@@ -24,8 +24,8 @@ use crate::mutex::Mutex;
 use mirror::Mirror;
 use routes::Routes;
 
-/// How long an ADD waits for the servers' route stream to show its new address on this node. The
-/// update normally arrives within a few milliseconds.
+/// How long an ADD waits for the servers' route update that places the pod's new address on this
+/// node. The update normally arrives within a few milliseconds.
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Holds the node's copy of the cluster's network state, and keeps the routes to other nodes in
@@ -51,8 +51,8 @@ pub struct Cluster {
     /// it. Caches [`Overlay::lacks_tunnel`].
     lacks_tunnel: AtomicBool,
     changed: watch::Sender<()>,
-    /// Becomes true when an ADD needs the servers' route stream, which makes the agent open the
-    /// stream if it has not yet.
+    /// Becomes true when an ADD needs route updates from the servers. The agent then opens the
+    /// stream of those updates, if it is not open yet.
     is_demanded: watch::Sender<bool>,
     /// Signals that the pod subnets have changed, so that the other nodes and the firewall are
     /// checked again immediately.
@@ -125,8 +125,9 @@ impl Cluster {
     /// Waits until the node needs the servers' route stream. That may be immediately, or only once
     /// the node has a routed pod or an ADD asks for the stream.
     pub async fn wait_until_needed(&self, links: &Links) {
-        // If BGP peers or masquerading and announcement settings were saved, the node keeps acting
-        // on them. It then needs the stream at once, to receive changes to them.
+        // The saved state may contain BGP peers, or settings for masquerading and announcing
+        // addresses. The node keeps applying those after a restart, so it needs the stream at once
+        // to learn of any changes.
         let has_saved = {
             let mirror = self.mirror();
             !mirror.bgp_peers.is_empty() || !mirror.state.outside.is_empty()
@@ -140,8 +141,8 @@ impl Cluster {
         }
     }
 
-    /// Waits for the first connectivity check of other nodes, which determines the routed subnets
-    /// that are behind a router.
+    /// Waits for the first connectivity check of other nodes. That check finds out which routed
+    /// subnets are behind a router.
     pub async fn wait_for_report(&self) {
         // The wait cannot fail, because the sender lives as long as the agent.
         drop(self.report.subscribe().wait_for(Option::is_some).await);
@@ -164,8 +165,9 @@ impl Cluster {
         self.ranges.lock().clone()
     }
 
-    /// Returns the subnets in which this node can forward packets to any pod, on whichever node. A
-    /// router may send all traffic for these subnets here.
+    /// Returns the subnets for which this node can deliver packets to every pod, including pods on
+    /// other nodes. An external router may therefore send all traffic for these subnets to this
+    /// node.
     pub fn carried_subnets(&self) -> Vec<IpNet> {
         if self.lacks_tunnel.load(Ordering::Relaxed) {
             return Vec::new();
@@ -186,7 +188,9 @@ impl Cluster {
     }
 
     /// Returns true if the address has moved to another node since it was allocated here.
-    /// `generation` is the ledger revision of that allocation, and older cluster state is ignored.
+    ///
+    /// `generation` is the revision of the servers' database at which the address was allocated.
+    /// Returns false if our copy of the cluster state is older than that.
     pub fn has_moved(&self, address: IpAddr, generation: u64) -> bool {
         let mirror = self.mirror();
         mirror.revision >= generation && mirror.state.is_local(address) == Some(false)
@@ -197,8 +201,8 @@ impl Cluster {
         self.mirror().state.is_local(address) == Some(true)
     }
 
-    /// Returns true if the address is certainly not in use: it is in an overlay subnet that only
-    /// pods use, and the ledger places it on no node.
+    /// Returns true if the address is certainly not in use. That is the case if it is in an overlay
+    /// subnet that only pods use, and the servers have not assigned it to any node.
     pub fn is_unused(&self, address: IpAddr) -> bool {
         let is_carried = self
             .applied
@@ -209,10 +213,11 @@ impl Cluster {
         is_carried && !is_shared && self.mirror().state.is_local(address).is_none()
     }
 
-    /// Waits up to a second until the route stream places a new pod's addresses on this node. All
-    /// nodes receive that update at about the same time, so they can then route replies to the
-    /// pod's first packet. A warm (pre-allocated) address is already placed here, and needs no
-    /// wait.
+    /// Waits up to a second for the route update that places a new pod's addresses on this node.
+    /// All nodes receive that update at about the same time. So after the wait, they can route
+    /// replies to the pod's first packet.
+    ///
+    /// Returns at once for addresses that were allocated to this node in advance.
     pub async fn wait_for_location(&self, addresses: &[IpAddr]) {
         let is_here = |subnets: &Vec<IpNet>| {
             let mirror = self.mirror();

@@ -49,8 +49,8 @@ pub struct Service {
 }
 
 impl Service {
-    /// Splits a gRPC request into the call's context and its message. `deadline_ms` extracts the
-    /// time limit from the message, which equals the plugin's gRPC timeout.
+    /// Splits a gRPC request into the call's context and its message. The callback `deadline_ms`
+    /// reads the call's time limit from the message. That limit equals the plugin's gRPC timeout.
     fn call<Q>(
         &self,
         request: Request<Q>,

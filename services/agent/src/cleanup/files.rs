@@ -16,17 +16,19 @@ use serde_json::{Value, json};
 use crate::arguments::CleanUp;
 use crate::journal::{FileError, at};
 
-/// The name of the plugin binary to remove. Its copy named `loopback` is kept, because containerd
-/// needs that with any main plugin.
+/// The name of the plugin binary to remove. The installer may also have copied this binary under
+/// the name `loopback`. That copy is kept, because containerd needs a `loopback` plugin for every
+/// pod network.
 const PLUGIN: &str = "berth-cni";
-/// The socket whose presence shows that the runtime is CRI-O. CRI-O tears a pod down with the
-/// conflist that created it, so it still needs berth-cni for pods that Berth delegated to another
-/// plugin.
+/// If this socket exists, the container runtime is CRI-O. CRI-O tears a pod down with the conflist
+/// that created the pod. So it still needs berth-cni for the pods that Berth handed to another
+/// network plugin.
 const CRIO_SOCKET: &str = "/run/crio/crio.sock";
 /// The file in which `berth-operator install` lists the files that it wrote, one path per line.
 const LIST: &str = "/var/lib/cni/berth-files";
 
-/// The files that Berth's installer wrote on this node, across all folders that it has used.
+/// The files that Berth's installer wrote on this node. This includes files in folders that an
+/// earlier installation used.
 pub struct Installed {
     pub conflists: BTreeSet<PathBuf>,
     plugins: BTreeSet<PathBuf>,
@@ -47,9 +49,11 @@ impl Installed {
         if !options.installed_files {
             return Ok(Self::below("/".as_ref(), None, options));
         }
-        // Reach the host's files through the parent process's root, because mounting the whole root
-        // as a volume would keep the node's other mounts busy. Try twice: in a container hook the
-        // first parent is runc, which exits immediately.
+        // Reach the host's files through the parent process's root directory. Mounting the host's
+        // root as a volume instead would keep the node's other mounts busy.
+        //
+        // Try twice. In a container hook, our first parent is runc, which exits immediately, and we
+        // then get a new parent.
         let open = || File::open(format!("/proc/{}/root", parent_id()));
         let root = open().or_else(|_| open()).map_err(at("/proc".as_ref()))?;
         let path = PathBuf::from(format!("/proc/self/fd/{}", root.as_raw_fd()));
@@ -85,8 +89,8 @@ impl Installed {
         }
     }
 
-    /// Returns Berth's conflists whose folder also has another network plugin's configuration,
-    /// which the runtime would use next.
+    /// Returns those of Berth's conflists that have a successor. A successor is another network
+    /// plugin's configuration in the same folder, which the runtime would use next.
     pub fn succeeded(&self) -> Vec<PathBuf> {
         let all = self.conflists.iter();
         all.filter(|path| successor(path).is_some())
@@ -130,8 +134,8 @@ pub fn remove_conflist(path: &Path) -> Result<(), FileError> {
 }
 
 /// Replaces Berth's conflist with a symlink to the next network's configuration, or with a copy of
-/// it. The file cannot just be deleted, because Multus chose it at startup and reads it again for
-/// every pod.
+/// that configuration. We cannot just delete Berth's file: Multus chose its path at startup, and
+/// reads it again for every pod.
 fn redirect(path: &Path, next: &Configuration) -> std::io::Result<()> {
     let fresh = path.with_added_extension("new");
     // Remove the temporary file of an interrupted run. If that fails, the next step reports the

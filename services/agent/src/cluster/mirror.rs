@@ -34,7 +34,8 @@ pub struct Mirror {
     /// The ledger revision of the last applied update, or 0 if the node has no cluster state yet.
     pub revision: u64,
     /// True if the last snapshot was merged into the existing state instead of replacing it. The
-    /// stream then cannot be resumed, and the next one must start with a snapshot.
+    /// state then matches no revision on the servers, so the next stream of updates must start with
+    /// a new snapshot.
     is_merged: bool,
     /// False if this state may be older than the kernel's routes, as after an agent restart. Routes
     /// are then only added, and never replaced or removed.
@@ -66,8 +67,9 @@ impl Mirror {
             .replace([self.snapshot().encode_to_vec()])
     }
 
-    /// Returns the origin and revision from which the route stream can resume. Empty values make
-    /// the servers send a snapshot.
+    /// Returns the position from which the stream of route updates can resume, as an origin and a
+    /// revision. If the stream cannot resume, both are empty, which makes the servers send a
+    /// snapshot.
     pub fn position(&self) -> (String, u64) {
         match self.is_merged {
             true => Default::default(),
@@ -137,9 +139,11 @@ impl Mirror {
         (self.origin, self.revision) = (last.origin.clone(), last.revision);
     }
 
-    /// Keeps the addresses of nodes that have not reported to the servers since a recovery, because
-    /// the restored ledger may lack their newest pods. Nodes are matched by name, because a
-    /// recovery changes their IDs.
+    /// Copies from `old` the addresses of nodes that have not reported to the servers since a
+    /// recovery. The servers' restored data may lack the newest pods of those nodes, and we must
+    /// keep routing to them.
+    ///
+    /// Nodes are matched by name, because a recovery changes their IDs.
     fn keep_silent_nodes(&mut self, old: &ClusterState, snapshot: &[NetworkUpdate]) {
         let nodes = snapshot.iter().flat_map(|update| &update.nodes);
         let silent = nodes.filter(|node| snapshot[0].silent_nodes.contains(&node.id));
@@ -161,9 +165,9 @@ impl Mirror {
             };
             let mut subnets = BTreeMap::from_iter(listed.subnets.iter().filter_map(read));
             for (subnet, known) in std::mem::take(&mut self.state.subnets) {
-                // If the update lists no CNI networks for a subnet, as happens after its last pod
-                // ends, keep the previous ones. A new pod may get a pre-allocated address from that
-                // subnet while the servers are down.
+                // The servers list no CNI networks for a subnet after its last pod has ended. Keep
+                // the networks that we knew, because the subnet may be needed again while the
+                // servers are down. A new pod can then still get a pre-allocated address from it.
                 if subnets.get(&subnet).map_or(self.is_merged, Vec::is_empty) {
                     subnets.insert(subnet, known);
                 }
@@ -182,9 +186,10 @@ impl Mirror {
         }
     }
 
-    /// Applies the subnets' masquerading and announcement settings, and the BGP peers. A partial
-    /// update removes none of them, because a restored ledger may lack some that running pods
-    /// depend on.
+    /// Applies the BGP peers, and each subnet's settings for masquerading and announcing addresses.
+    ///
+    /// An update is partial if the servers are still recovering their data. It may then lack
+    /// settings that running pods depend on, so it never removes any.
     fn apply_outside(&mut self, listed: &PodSubnets, is_partial: bool) {
         let mut kept = std::mem::take(&mut self.state.outside);
         for one in &listed.subnets {
@@ -215,8 +220,9 @@ impl Mirror {
     ) {
         let (node, is_static) = (list.node, list.is_static);
         for address in list.addresses() {
-            // Do not move an address on a partial update. Until all nodes have reported after a
-            // restore, the servers may have only an outdated location for it.
+            // A partial update comes from servers that are still recovering their data. Until all
+            // nodes have reported, the servers may have an outdated location for this address. So
+            // do not move it.
             if is_partial && self.is_on_another_node(address, node) {
                 continue;
             }
@@ -240,9 +246,11 @@ impl Mirror {
         }
     }
 
-    /// Returns true if the address is currently placed on a node other than `node`, or if `node`
-    /// has no endpoint to route to. Nodes are compared by name, because a restored cluster may use
-    /// different IDs.
+    /// Returns true if placing the address on `node` would change a location that we already know.
+    /// That is the case if we have the address on a different node, or if `node` has no endpoint to
+    /// route to.
+    ///
+    /// Nodes are compared by name, because a restored cluster may use different IDs.
     fn is_on_another_node(&self, address: IpAddr, node: u64) -> bool {
         let nodes = &self.state.nodes;
         let known = self
@@ -337,7 +345,8 @@ pub fn endpoint(
         vxlan_port: vxlan_port.into(),
         networks: networks.iter().map(IpNet::to_string).collect(),
         macs: macs.iter().map(Mac::to_string).collect(),
-        // Zero signals that this agent supports tunnel epochs. The servers choose the actual value.
+        // Zero tells the servers that this agent supports the field `tunnel_epoch`. The servers
+        // choose the actual value.
         tunnel_epoch: Some(0),
     }
 }

@@ -12,8 +12,9 @@ use tracing::warn;
 use super::Cluster;
 use crate::kernel::links::Links;
 
-/// The average number of routes that one repair round compares. A cluster with more addresses is
-/// fully compared and saved only every few rounds.
+/// The average number of routes that one periodic repair compares with the kernel. If the cluster
+/// has more addresses than this, the full comparison runs only every few rounds. The state is saved
+/// to disk equally rarely.
 const ADDRESSES_PER_ROUND: usize = 5_000;
 
 /// Tracks the kernel's routes to other nodes, and whether they match the cluster's state.
@@ -28,7 +29,8 @@ pub struct Routes {
     /// True if a route lookup found a route missing. The next repair then compares all routes.
     pub has_gaps: bool,
     is_unsaved: bool,
-    /// The generations of the fenced (blocked) allocations that the state file already contains.
+    /// Identifies the fenced (blocked) allocations that are already saved in the state file. Each
+    /// allocation is identified by its generation number.
     saved_fences: Vec<u64>,
 }
 
@@ -61,8 +63,8 @@ impl Routes {
     fn update_ranges(&self, cluster: &Cluster, state: &ClusterState) -> bool {
         let new = PodRanges::new(state, &cluster.settings, &self.networks);
         let old = std::mem::replace(&mut *cluster.ranges.lock(), new.clone());
-        // Without an overlay, a change of subnets triggers the connectivity check, which determines
-        // the subnets that are behind a router.
+        // If the subnets changed and there is no overlay, check the connectivity to other nodes
+        // again. That check finds out which subnets are behind a router.
         let is_alike = old.subnets().eq(new.subnets()) && old.unused().eq(new.unused());
         if !is_alike && cluster.settings.overlay.is_none() {
             cluster.check_now.send_replace(());
@@ -142,17 +144,19 @@ pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
     }
 }
 
-/// Returns the generations of other nodes' fenced allocations whose packets this node's kernel is
-/// dropping. The fences are saved to disk first, so that they still apply after a reboot. Blocks
-/// the thread.
+/// Reports which fences this node enforces. A fence here means dropping the packets that another
+/// node sends from an address that it has lost. Returns the generation number of each such
+/// allocation.
+///
+/// The fences are saved to disk first, so that they still apply after a reboot. Blocks the thread.
 pub fn dropped(cluster: &Cluster) -> Vec<u64> {
     let mut routes = cluster.routes();
     let mirror = cluster.mirror();
     let peers = mirror.state.fenced_peers();
     let fenced = Vec::from_iter(peers.flat_map(|(_, peer)| peer.fenced.keys().copied()));
     if fenced != routes.saved_fences {
-        // Confirm no fence if the save fails. The periodic save already logs a warning about the
-        // disk.
+        // If the save fails, report that no fence is enforced. There is no need to log the error,
+        // because the periodic save already warns about the disk.
         if mirror.save(&cluster.file).is_err() {
             return Vec::new();
         }

@@ -1,5 +1,8 @@
-//! Distinguishes the MAC addresses of the cluster's nodes from those of other hosts on a link. Also
-//! remembers former MACs and former locations of addresses, which a switch may still have cached.
+//! Tells whether a MAC address belongs to one of the cluster's nodes, or to some other host on the
+//! link.
+//!
+//! Also remembers MACs that nodes no longer use, and which node previously had each address. A
+//! switch may still have that old information cached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,21 +12,22 @@ use berth_proto::v1::{NodeEndpoint, PeerNode};
 
 use super::Mirror;
 
-/// The ID of the pseudo node under which former MAC addresses are saved. No real node has this ID.
+/// The ID of a placeholder node in the state file, which holds the MAC addresses that nodes no
+/// longer use. No real node has this ID.
 pub const FORMER_NODES: u64 = 0;
 /// The maximum number of former node MACs to remember. The oldest are dropped first.
 const FORMER_MACS_MAX: usize = 256;
 /// The maximum number of addresses whose previous node is remembered.
 const FORMER_HOLDERS_MAX: usize = 4_096;
-/// The maximum number of node addresses used to test whether an unknown host is really a node. Each
-/// address costs one probe frame.
+/// The maximum number of node addresses to probe, when we test whether an unknown host is one of
+/// the cluster's nodes. Each address costs one probe frame.
 const ASKED_MAX: usize = 128;
 
 #[derive(Debug, Default)]
 pub struct Former {
     /// The MACs of removed nodes and of replaced network cards, oldest first.
     macs: Vec<Mac>,
-    /// Maps each static or announced address that has left a node to the ID of that node.
+    /// For each static or announced address that has moved, the ID of the node that had it before.
     holders: BTreeMap<IpAddr, u64>,
 }
 
@@ -41,7 +45,8 @@ impl Former {
         self.holders.insert(address, node);
     }
 
-    /// Forgets the MACs that a current node still uses, and then the oldest ones beyond the limit.
+    /// Removes from the list of former MACs those that a current node still uses. If the list is
+    /// still too long, drops its oldest entries.
     pub fn prune(&mut self, state: &ClusterState) {
         let mut gone = BTreeSet::from_iter(self.macs.iter().copied());
         for mac in state.nodes.values().flat_map(|node| &node.macs) {
@@ -52,8 +57,8 @@ impl Former {
             .drain(..self.macs.len().saturating_sub(FORMER_MACS_MAX));
     }
 
-    /// Encodes the former MACs for the state file, as a pseudo node that the same snapshot also
-    /// removes. This keeps the file readable for older agents.
+    /// Encodes the former MACs as a placeholder node for the state file. The saved snapshot also
+    /// lists this node as removed. So an older agent can read the file, and simply drops the node.
     pub fn saved(&self) -> PeerNode {
         PeerNode {
             id: FORMER_NODES,
@@ -83,8 +88,8 @@ impl Mirror {
         macs.chain(&self.former.macs).copied().collect()
     }
 
-    /// Returns true if the MACs of all nodes with an endpoint are known. This is false while an
-    /// agent or the servers are too old to report MACs.
+    /// Returns true if we know the MAC addresses of every node that has reported its IP addresses.
+    /// Returns false while some agent, or the servers, are too old to report MACs.
     pub fn has_all_macs(&self) -> bool {
         let mut nodes = self.state.nodes.values();
         nodes.all(|node| node.addresses.is_empty() || !node.macs.is_empty())
