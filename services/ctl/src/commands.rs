@@ -145,7 +145,8 @@ pub enum Noun {
     /// trace
     #[command(subcommand)]
     Policy(policy::Command),
-    /// List Berth's cloud network interfaces (ENIs), and adopt or delete those that it has lost
+    /// List Berth's cloud network interfaces (ENIs), and adopt or delete those that Berth has lost
+    /// track of
     #[command(subcommand)]
     Eni(eni::Command),
     /// List the cloud API operations in progress
@@ -160,22 +161,22 @@ pub enum Noun {
     /// List, explain and release the addresses that pods have now
     #[command(subcommand)]
     Allocation(allocation::Command),
-    /// Explain one pod: its addresses, what it waits for, and what to do. Same as
+    /// Explain a pod's state: its addresses, what it is waiting for, and what to do. Same as
     /// `allocation explain`
     Explain(allocation::explain::Explain),
     /// Show the history of changes: what changed, when, by whom and why
     History(history::History),
-    /// List who held which address from when to when
+    /// List which pod, claim or reservation held each address, and for which period
     Holdings(holdings::Holdings),
     /// List the pods that were refused an address, and why. For blocked traffic, see denials
     Refusals(refusals::Refusals),
-    /// Show who has an address or the addresses of a CIDR, now or at a past time
+    /// Show who has an address, now or at a past time. Also accepts a CIDR
     Whohas(whohas::WhoHas),
-    /// Add to each line of a log the pods that had its addresses at that line's time
+    /// Annotate a log: add to each line the pods that had the line's IP addresses at that time
     Enrich(berthctl_enrich::Enrich),
-    /// Work out whether NetworkPolicies allow a connection, and by which rule; sends no packet
+    /// Work out whether NetworkPolicies allow a connection, and which rule decides; sends no packet
     Trace(trace::Trace),
-    /// List who called whom, on which port, how often, and with which verdict
+    /// List recorded connections: source, destination, port, count, and whether they were allowed
     Flows(flows::Flows),
     /// List the connections that NetworkPolicies blocked. For pods without an address, see refusals
     Denials(denials::Denials),
@@ -208,9 +209,10 @@ pub enum Noun {
     /// Manage backup files: save one, inspect it, or start a new cluster from it
     #[command(subcommand)]
     Snapshot(snapshot::Command),
-    /// Go back to the newest scheduled backup, on Kubernetes; replaces the servers' data
+    /// Restore the newest scheduled backup, on Kubernetes; replaces the servers' data
     Restore(rebuild::restore::Restore),
-    /// Rebuild from the last server that has data, without a backup; show which nodes are awaited
+    /// Rebuild the cluster from the last server that has data, or show which nodes a recovery is
+    /// waiting for
     Recover(recover::Recover),
     /// Print the versions of berthctl, the servers and the agents; show or raise the cluster
     /// version
@@ -218,7 +220,7 @@ pub enum Noun {
     /// Report nodes, pods and workloads to the servers, for a cluster without berth-operator
     #[command(subcommand)]
     Facts(facts::Command),
-    /// Import addresses from a spreadsheet, or from the IPAM plugin that running pods use
+    /// Import addresses from a spreadsheet, or from the IPAM plugin that the running pods use
     #[command(subcommand)]
     Import(berthctl_import::Command),
     /// Get an administrator's certificate through Kubernetes
@@ -231,7 +233,8 @@ pub enum Noun {
     Context(context::Command),
     /// Print a shell completion script for commands and names
     Completion(completion::Completion),
-    /// Check in depth that the servers' ledgers are consistent, agree, and match what nodes report
+    /// Check in depth that the servers' ledgers are consistent, agree with each other, and match
+    /// what nodes report
     Check(check::Check),
     /// List the problems that the servers have noticed, and acknowledge those that you accept
     #[command(subcommand)]

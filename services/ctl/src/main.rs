@@ -93,8 +93,8 @@ async fn run(matches: &ArgMatches) -> Result<bool, Error> {
     } = parsed(matches);
     let listing = Listing::of(matches);
     let document = match noun {
-        // Run these commands without first opening a session, because they must work even if the
-        // context or certificate files are missing or invalid.
+        // Run these commands before opening a session. They must work even if the context or the
+        // certificate files are missing or invalid.
         Noun::Login(login) => login.run().await?,
         Noun::Context(command) => command.run(&connection)?,
         Noun::Completion(command) => command.run()?,

@@ -15,8 +15,11 @@ use crate::output::listing::Listing;
 /// The largest page size that the servers accept. A longer list takes several requests.
 pub const PAGE_SIZE: u32 = 500;
 
-/// The default timeout for requests that must wait until the nodes' agents return addresses that
-/// were lent to them for use without a leader. The agents learn of such a request within 15 s.
+/// The default timeout for requests that have to wait for the nodes' agents.
+///
+/// The servers lend addresses to the agents, so that pods can start while there is no leader. Some
+/// requests can only finish after the agents have returned those addresses. An agent learns of such
+/// a request within 15 s.
 const LENT_BACK: Duration = Duration::from_secs(30);
 
 /// The context in which every command runs: the client for the cluster, the connection options and
@@ -74,8 +77,9 @@ impl Session {
         &self.client
     }
 
-    /// Returns a client with a longer default timeout, for requests that may have to wait until the
-    /// nodes' agents return addresses. A non-default `--timeout` is used unchanged.
+    /// Returns a client with a longer default timeout. Use it for requests that may have to wait
+    /// until the nodes' agents return the addresses that were lent to them. If the user changed
+    /// `--timeout`, that value is used instead.
     pub fn patient_client(&self) -> Client {
         let is_default = self.connection.timeout == TIMEOUT;
         self.client.within(if is_default {
@@ -95,15 +99,16 @@ impl Session {
         &self.connection.endpoints
     }
 
-    /// Fails if the leader does not support field masks, which were added in cluster version 5.
-    /// Such a server would reset every setting that the command does not specify.
+    /// Fails if the leader is too old to support field masks, which were added in cluster
+    /// version 5. A leader that old would reset every setting that the command does not specify.
     pub async fn check_masks(&self) -> Result<(), Error> {
         self.check_release("reset the settings that you did not specify")
             .await
     }
 
-    /// Fails if the leader runs release 0.1.0. `mistake` completes the error message with what that
-    /// release would do wrong.
+    /// Fails if the leader runs release 0.1.0, which is too old for the command. `mistake`
+    /// describes what that release would do wrong. The error message ends with "which would"
+    /// followed by `mistake`.
     pub async fn check_release(&self, mistake: &str) -> Result<(), Error> {
         self.check_version(5, mistake).await
     }
@@ -139,8 +144,8 @@ impl Session {
     pub async fn each_cluster_status(
         &self,
     ) -> Vec<(String, Result<v1::ClusterStatusResponse, Error>)> {
-        // Query all endpoints concurrently. The timeout applies to the whole command, and an
-        // unreachable server uses all of it.
+        // Query all endpoints concurrently. The timeout applies to the whole command, so one
+        // unreachable server would otherwise leave no time for the others.
         let asked = self.client.each().into_iter().map(|(endpoint, client)| {
             let asking = async move { client.cluster_status(Default::default()).await };
             (endpoint, tokio::spawn(asking))

@@ -9,8 +9,8 @@ use berth_conventions::input::length_of_time;
 use berth_proto::json::rfc3339;
 use jiff::tz::{Offset, TimeZone};
 
-/// How far in the future a time may be and still be accepted as past. This lets users copy a time
-/// from the servers' output even if this machine's clock is behind.
+/// How far in the future a time may be when an option requires a past time. This tolerance lets
+/// users copy a time from the servers' output even if this machine's clock is behind.
 const CLOCKS_DIFFER_MS: u64 = 60 * 1000;
 
 /// The earliest time that can be sent to the servers, because 0 means "not set" in the API. Earlier
@@ -38,8 +38,9 @@ impl Moment {
     }
 }
 
-/// Parses a time given on the command line, as a clap value parser. Prints a note to stderr if the
-/// machine's own time zone would give a different result.
+/// Parses a time given on the command line, as a clap value parser. The time is read in the
+/// selected time zone. If the machine's own zone would give a different instant, a note on stderr
+/// warns the user.
 pub fn parse(text: &str) -> Result<Moment, String> {
     let now = Moment::now();
     let read = |zone: &TimeZone| parser::read(text, now, zone).map(|at| at.max(FIRST));

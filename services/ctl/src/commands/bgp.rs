@@ -31,7 +31,7 @@ pub enum Command {
     /// List the BGP peers; -o wide shows all their settings
     #[command(after_help = "Example:\n  berthctl bgp list -o wide")]
     List(Freshness),
-    /// List each node's session with each peer, and why any is down
+    /// List each node's BGP session with each peer, and show why a session is down
     #[command(after_help = SESSIONS)]
     Sessions,
     /// Delete a BGP peer. The nodes close their sessions, and the router drops their routes

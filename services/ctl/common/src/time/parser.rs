@@ -127,9 +127,11 @@ impl Said {
         (said.clock.is_some() || (said.date.is_some() && said.zone.is_none())).then_some(said)
     }
 
-    /// Parses the text directly after a time of day, which may be an offset such as `+08:00` or
-    /// `Z`, or `am` or `pm`. Returns `Some(false)` if that part was already given, and `None` if it
-    /// is invalid.
+    /// Parses the text that directly follows a time of day. It can be an offset such as `+08:00` or
+    /// `Z`, or it can be `am` or `pm`.
+    ///
+    /// Returns `Some(true)` if the text is valid or empty, and `None` if it is invalid. Returns
+    /// `Some(false)` if it is a second offset or a second `am` or `pm`.
     fn rest_of_clock(&mut self, rest: &str, half: &mut Option<bool>) -> Option<bool> {
         if rest.eq_ignore_ascii_case("am") || rest.eq_ignore_ascii_case("pm") {
             return Some(half.replace(rest.eq_ignore_ascii_case("pm")).is_none());

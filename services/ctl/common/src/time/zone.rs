@@ -76,8 +76,9 @@ pub fn here() -> Result<TimeZone, String> {
         .map_or(Ok(TimeZone::UTC), |chosen| chosen.zone.clone())
 }
 
-/// Returns the machine's own time zone, for warnings about a possible mix-up. Returns `None` if the
-/// user chose a zone explicitly with `--time-zone`.
+/// Returns the machine's own time zone, so that we can warn the user if a time was read in a
+/// different zone. Returns `None` if the user passed `--time-zone`, because no warning is needed
+/// then.
 pub fn of_machine() -> Option<TimeZone> {
     ZONE.get().filter(|chosen| !chosen.is_from_flag)?;
     TimeZone::try_system().ok()

@@ -29,7 +29,7 @@ pub struct Release {
     /// The pod, as [NAMESPACE/]NAME, or one of its addresses
     #[arg(value_name = "POD|ADDRESS")]
     who: Who,
-    /// The Kubernetes cluster, if this Berth serves several
+    /// The name of the Kubernetes cluster, if this Berth installation serves several
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
     /// Release even if the agent or Kubernetes still reports the pod. If it is running, two pods
@@ -111,8 +111,9 @@ impl FromStr for Who {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text = text.trim();
-        // Decide whether the argument is an address. This is unambiguous, because a namespace
-        // cannot contain a dot or a colon, and pods are not named like IP addresses.
+        // Decide whether the argument is an address or a pod. It is an address if the part before
+        // any slash contains a colon or four dot-separated numbers. A namespace cannot look like
+        // that, and in practice no pod does.
         let host = text.split('/').next().unwrap_or(text);
         let is_number = |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_digit());
         let is_address =

@@ -6,14 +6,16 @@ use serde::Serialize;
 use crate::output::Document;
 use crate::output::table;
 
-/// The maximum number of subnets in the text output. Together with the two limits below, it keeps
-/// the text within 24 lines, or a few more if Berth runs alongside another pod network. The JSON
-/// output is complete.
+/// The maximum number of subnets in the text output. The JSON output lists all of them.
+///
+/// This limit and the next two keep the text within 24 lines. It takes a few more lines if Berth
+/// runs alongside another pod network.
 const SUBNETS_MAX: usize = 4;
 /// The maximum number of warning lines in the text output. Each line covers all warnings with the
 /// same reason.
 const REASONS_MAX: usize = 7;
-/// The maximum number of namespaces with pods to restart that the text output names.
+/// The maximum number of namespaces that the text output lists when it tells the user which pods to
+/// restart.
 const NAMESPACES_MAX: usize = 8;
 
 /// The result of `berthctl status`.
@@ -45,8 +47,8 @@ pub struct Overview {
     pub acknowledged: Vec<v1::Trouble>,
     /// The status of each Kubernetes cluster in which Berth runs alongside another pod network.
     pub beside: Vec<v1::BesideStatus>,
-    /// The Helm values that Berth chose automatically because it was installed without `subnets`,
-    /// in the form that `--set` accepts.
+    /// The Helm values that Berth chose automatically, because the user installed it without
+    /// setting `subnets`. Each value is in the form that `helm --set` accepts.
     pub chosen_values: Vec<String>,
 }
 

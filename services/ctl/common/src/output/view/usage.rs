@@ -13,8 +13,8 @@ fn days(days: Option<f64>) -> String {
         .unwrap_or_default()
 }
 
-/// Returns the addresses that a forecast covers: the subnet's CIDR, or a range such as
-/// "10.0.3.9-10.0.3.20" if a network may use only part of the subnet.
+/// Formats the addresses that a forecast covers. This is normally the subnet's CIDR. If a network
+/// may use only part of the subnet, it is that range instead, such as "10.0.3.9-10.0.3.20".
 pub fn counted_part(forecast: &v1::Forecast) -> String {
     match forecast.ranges.as_slice() {
         [] => forecast.cidr.clone(),

@@ -38,7 +38,7 @@ struct Behaviour {
     result: &'static str,
     /// What the cloud did instead of the assumed behaviour, or why the test was skipped.
     detail: Option<String>,
-    /// The effect on Berth if the cloud's behaviour differs.
+    /// How Berth is affected if the cloud does not behave as assumed.
     consequence: Option<&'static str>,
 }
 
