@@ -84,8 +84,9 @@ pub enum Error {
     Replay(#[source] Box<Fatal>),
 }
 
-/// The log index of a new cluster's initial snapshot. It is above 1, so that a joining member can
-/// never catch up from the log alone, and always receives a snapshot.
+/// The log index of a new cluster's initial snapshot. Because it is above 1, the log never contains
+/// the first entries. A joining member therefore cannot catch up from the log alone, and always
+/// receives a snapshot.
 pub const BOOTSTRAP_INDEX: u64 = 5;
 
 /// The raft term of a new cluster's initial snapshot.
@@ -108,8 +109,8 @@ pub fn open<M: StateMachine, S: LogStore>(
 pub(crate) type Replayed<'a, M> = &'a mut dyn FnMut(&mut Vec<Output<M>>);
 
 /// Creates a replica like [`open`], and calls `replayed` after each replayed entry. This lets the
-/// caller consume the entries' effects one by one, because together they can take more memory than
-/// the log itself.
+/// caller consume the effect of each entry right away. Collecting all effects first could take more
+/// memory than the log itself.
 pub(crate) fn open_with<M: StateMachine, S: LogStore>(
     store: &mut S,
     start: &Start,
@@ -242,9 +243,11 @@ pub fn found<S: LogStore>(
     Ok(())
 }
 
-/// Checks that the loaded snapshot and log fit together without gaps. Also clamps the commit index
-/// between the snapshot's index and the end of the log. The stored value may be stale, because it
-/// is written lazily, and raft-rs panics if it is below the applied index.
+/// Checks that the loaded snapshot and log fit together without gaps.
+///
+/// Also clamps the commit index between the snapshot's index and the end of the log. The stored
+/// commit index is written lazily, so it may be too low. raft-rs would panic if it were below the
+/// applied index.
 fn check(loaded: &mut Loaded, options: &Options) -> Result<(), Error> {
     let wrong = |text: String| Err(Error::Inconsistent(text));
     let last_index = loaded.truncated_index + loaded.entries.len() as u64;

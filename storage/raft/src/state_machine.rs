@@ -47,6 +47,7 @@ pub trait StateMachine: Send + 'static {
     fn digest(&self) -> [u8; 32];
 }
 
-/// The largest allowed snapshot chunk. sled moves values larger than a quarter of its segment size
-/// into files that it never syncs, so chunks must stay far below that size.
+/// The largest allowed snapshot chunk. sled moves very large values into separate files, and never
+/// syncs those files. It does so above a quarter of its segment size, so chunks must stay far below
+/// that.
 pub const CHUNK_BYTES_MAX: usize = 60 * 1024;

@@ -3,8 +3,9 @@
 
 use crate::log_store::{Membership, SnapshotMeta};
 
-/// The unique id of a store, generated when its data directory is created. It keeps a wiped
-/// directory, or a copy of another member's, from being accepted as this member's.
+/// The unique id of a data directory, generated when the directory is created. Other members use it
+/// to notice when a member's directory has been wiped, or replaced with a copy of another member's
+/// directory.
 pub type StoreId = [u8; 16];
 
 /// The identity of the peer that sent some messages, taken from the connection's handshake and
@@ -36,8 +37,9 @@ pub struct Role {
     pub standing: Standing,
     /// The id of the current term's leader, or `None` if it is unknown.
     pub leader: Option<u64>,
-    /// True if this member is the leader and may serve requests. It must have applied an entry of
-    /// its own term, and have confirmed its leadership since any stall of the process.
+    /// True if this member is the leader and may serve requests. A new leader is ready once it has
+    /// applied an entry of its own term. If the process stalls, the leader is not ready again until
+    /// a quorum has confirmed its leadership.
     pub ready: bool,
 }
 

@@ -1,11 +1,13 @@
-//! Measures the speed of the raft log and the history on this disk. Run it with `cargo run
+//! Measures the speed of the raft log and the event history on this disk. Run it with `cargo run
 //! --release -p berth-store --example append_speed [DIRECTORY] [--low-space]
 //! [--history]`. `--history` skips the log.
 //!
-//! For the log, it reports entries per second for several batch sizes, with one durable write per
-//! batch and entries of 260 bytes. It then repeats that while old entries are being compacted. For
-//! the history, it reports records per second for several commit sizes, the time of queries by key,
-//! and the size of the files.
+//! For the log, it reports entries per second for several batch sizes. Each batch is one durable
+//! write, and each entry has 260 bytes. It then repeats the measurement while old entries are being
+//! compacted.
+//!
+//! For the history, it reports records per second for several commit sizes, the time of queries by
+//! key, and the size of the files.
 
 use berth_raft::log_store::{Batch, Entry, HardState, LogStore};
 use berth_store::history::{self, Order, Query, Record};
@@ -126,9 +128,9 @@ fn batch(first: u64, count: u64, compact: bool) -> Batch {
     }
 }
 
-/// Appends the given revisions with `each` records per commit, and prints the rate and the commit
-/// latencies. The highest percentiles show the few commits that also write the index of a full
-/// history file.
+/// Appends one record for each of the given revisions, committing `each` records at a time. Prints
+/// the rate and the commit latencies. A few commits also write the index of a history file that has
+/// become full. They show up in the highest percentiles.
 fn commits(
     writer: &mut history::HistoryWriter,
     revisions: std::ops::RangeInclusive<u64>,
@@ -182,8 +184,8 @@ fn history_speed(path: &Path, options: DatabaseOptions) -> Outcome<()> {
     }
     history::create(path)?;
     let (mut writer, reader) = history::open(path, options)?;
-    // Commits of 200 records match a replica that handles 2,000 records per second. Commits of
-    // 2,000 match one at full speed.
+    // A replica that handles 2,000 records per second commits about 200 records at a time. A
+    // replica at full speed commits about 2,000 at a time. Measure both.
     let middle = HISTORY_RECORDS / 2;
     commits(&mut writer, 1..=middle, 200)?;
     commits(&mut writer, middle + 1..=HISTORY_RECORDS, 2000)?;

@@ -1,9 +1,11 @@
-//! Detects the errors of sled's background threads, which sled only logs.
+//! Detects errors in sled's background threads, which sled only logs.
 //!
-//! Those threads report a failed write or sync with `log::error!`, and carry on. A process must
-//! call [`install`] once, before anything else. After such a log record, every store in the process
-//! then fails on its next call. Even without this logger, our own sync would see a failed
-//! write-back, because the kernel reports it once to each open file.
+//! Those threads report a failed write or sync with `log::error!`, and carry on. This module
+//! provides a logger that watches for such messages. Once it has seen one, every store in the
+//! process fails on its next call. A process must call [`install`] once, before anything else.
+//!
+//! Even without this logger, our own sync would notice a failed write-back, because the kernel
+//! reports that error once to each open file.
 
 use crate::Error;
 use log::{Level, LevelFilter, Log, Metadata, Record};

@@ -1,9 +1,9 @@
-//! Adds a checksum to every value stored in sled. It covers the value's key, its kind and its
-//! payload.
+//! Adds a checksum to every value stored in sled. The checksum covers the value's key, its kind and
+//! its payload.
 //!
-//! sled has its own checksums, but these also detect a value that is returned under the wrong key
-//! or has the wrong kind. An outdated value is detected separately, by the hash chains in the log
-//! and the history.
+//! sled has checksums of its own. Ours also detect a value that is returned under the wrong key, or
+//! that is of the wrong kind. An outdated value is detected separately, by the hash chains in the
+//! log and the history.
 
 /// The size of the header before each payload: 4 bytes of checksum and 1 byte for the kind.
 const FRAME_BYTES: usize = 5;

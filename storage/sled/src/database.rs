@@ -26,18 +26,21 @@ use std::time::{Duration, Instant};
 use uuid::Uuid;
 pub(crate) use witness::Witness;
 
-/// The most payload bytes in one sled value. Values must be small, because sled moves any page (a
-/// group of values) larger than a quarter of a segment into a separate file that it never syncs.
+/// The most payload bytes in one sled value. sled stores several values together in a page. If a
+/// page exceeds a quarter of a segment, sled moves it into a separate file that it never syncs.
+/// Values must be small so that this never happens.
 pub(crate) const VALUE_BYTES_MAX: usize = 60 * 1024;
 
 /// sled's segment size. sled moves a page larger than a quarter of a segment into a separate file
-/// that it never syncs. It splits pages by item count (16), not by size, so with values of 60 KiB a
-/// page can reach 1.2 MiB. A quarter of this size is 2 MiB, which is enough; sled's default of 512
-/// KiB is not.
+/// that it never syncs, so segments must be large.
+///
+/// sled splits pages by item count (16), not by size. With values of 60 KiB, a page can therefore
+/// reach 1.2 MiB. Segments of 8 MiB allow pages of 2 MiB, which is enough. sled's default segment
+/// size of 512 KiB would be too small.
 const SEGMENT_BYTES: usize = 8 << 20;
 
-/// The size of sled's page cache. It can be small, because the ledger and the log are kept in
-/// memory anyway.
+/// The size of sled's page cache. It can be small, because the server keeps its replicated state
+/// and the raft log in memory anyway.
 const CACHE_BYTES: u64 = 8 << 20;
 
 /// The interval of sled's background flush thread. It is only needed to clean up segments;
@@ -54,8 +57,9 @@ const LOCK_RETRY: Duration = Duration::from_millis(5);
 /// sorts before all other keys.
 const HEAD_KEY: [u8; 1] = [1];
 
-/// The number of tiny records stored right after the head record. sled rewrites a whole leaf of up
-/// to 16 records at once, and the padding keeps large values out of the head's leaf.
+/// The number of tiny padding records stored right after the head record. The head record changes
+/// often, and each time sled rewrites its whole leaf of up to 16 records. The padding fills that
+/// leaf, so that no large value is rewritten along with the head.
 const PADDING_RECORDS: u8 = 40;
 
 /// The key of the last padding record, which holds the id of the data directory that the database
@@ -84,16 +88,17 @@ pub(crate) struct Database {
     /// The smaller copy of the database that is being built, if any. Every write also goes to this
     /// copy.
     draft: Option<Box<shrink::Draft>>,
-    /// The size of the file and the size of its records, in bytes, at the last attempt to shrink
-    /// the file.
+    /// Two sizes in bytes, measured at the last attempt to shrink the file: the size of the file,
+    /// and the total size of its records.
     shrunk: (u64, u64),
 }
 
 // === impl Database ===
 
 impl Database {
-    /// Creates a new database and its witness (the file that records the last acknowledged write).
-    /// Both are durable on return, including the entries of the directory `path`.
+    /// Creates a new database in the directory `path`, together with its witness file, which
+    /// records the last acknowledged write. When this returns, both are durable, and so are their
+    /// directory entries.
     pub(crate) fn create(path: &Path, head: &[u8]) -> Result<(), Error> {
         fs::create_dir_all(path).map_err(Error::io("create", path))?;
         Witness::create(path)?;
@@ -136,9 +141,11 @@ impl Database {
     }
 
     /// Checks that the database belongs to the data directory with the id `store`. A database
-    /// copied from another directory is refused, because its votes and entries are another
-    /// member's. If the database has no owner yet, records `store` as the owner, which becomes
-    /// durable with the next commit.
+    /// copied from another directory is refused, because it holds another member's votes and log
+    /// entries.
+    ///
+    /// If the database has no owner yet, records `store` as the owner. That becomes durable with
+    /// the next commit.
     pub(crate) fn belong_to(&self, store: Uuid) -> Result<(), Error> {
         let value = self.value(&OWNER_KEY)?.unwrap_or_default();
         let owner = unframe(KIND_PADDING, &OWNER_KEY, &value).map_err(|what| self.damaged(what))?;
@@ -167,8 +174,9 @@ impl Database {
         head.map(<[u8]>::to_vec).map_err(|what| self.damaged(what))
     }
 
-    /// Returns an error if `sequence`, the number of the newest write found in the database, is
-    /// lower than that of the last acknowledged commit. Acknowledged writes have then been lost.
+    /// Returns an error if the database has lost acknowledged writes. `sequence` is the number of
+    /// the newest write that was found in the database. It must be at least the number of the last
+    /// acknowledged commit.
     pub(crate) fn check_sequence(&self, sequence: u64) -> Result<(), Error> {
         self.witness.check(sequence, &self.path)
     }
@@ -187,8 +195,11 @@ impl Database {
         })
     }
 
-    /// Replaces only the head record. This avoids a batch, which costs sled an extra disk write; a
-    /// single record is atomic anyway. The change is not durable until `commit`.
+    /// Replaces only the head record, which holds the database's metadata. The change is not
+    /// durable until `commit`.
+    ///
+    /// This does not use a batch, because a batch costs sled an extra disk write. Writing a single
+    /// record is atomic anyway.
     pub(crate) fn replace_head(&self, head: &[u8]) -> Result<(), Error> {
         self.insert(&HEAD_KEY, frame(KIND_HEAD, &HEAD_KEY, head))
     }
@@ -233,8 +244,8 @@ impl Database {
         })
     }
 
-    /// Makes all changes so far durable. Then records `sequence` in the witness file as the last
-    /// acknowledged write.
+    /// Makes all changes so far durable. Then records `sequence` as the last acknowledged write, in
+    /// a separate file (the witness) that is used to detect lost writes.
     pub(crate) fn commit(&self, sequence: u64) -> Result<(), Error> {
         self.guarded(|| {
             self.sync()?;
@@ -356,9 +367,10 @@ impl Database {
 
 /// Opens sled, and retries for up to `LOCK_WAIT_MAX` while its file is locked.
 ///
-/// The data directory's lock keeps other processes out. But sled's worker threads release the file
-/// only a moment after the database is dropped, and a forked child process holds it until it calls
-/// exec.
+/// Other programs are kept out by the data directory's lock, but sled's file can still be locked
+/// briefly for two reasons:
+/// - sled's worker threads keep the file open for a moment after the database is dropped.
+/// - A forked child process keeps the file open until it calls exec.
 fn open_sled(path: &Path, mode: Mode) -> Result<Db, Error> {
     let begun = Instant::now();
     loop {
@@ -384,8 +396,8 @@ fn is_lock_held(error: &sled::Error) -> bool {
     matches!(error, sled::Error::Io(error) if error.to_string().contains("could not acquire lock"))
 }
 
-/// Removes any of sled's own snapshot files that a crash left half-written, because sled refuses to
-/// open while one exists.
+/// Removes sled's own snapshot files if a crash left them half-written. sled refuses to open the
+/// database while such a file exists.
 fn remove_unfinished_snapshots(path: &Path) -> Result<(), Error> {
     for entry in fs::read_dir(path).map_err(Error::io("list", path))? {
         let entry = entry.map_err(Error::io("list", path))?;

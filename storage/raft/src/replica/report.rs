@@ -21,7 +21,8 @@ impl<M: StateMachine> Replica<M> {
         };
         let leads = standing == Standing::Leader;
         // A learner never starts an election, so raft-rs would keep reporting a dead leader
-        // forever. Report no leader after two election timeouts without contact.
+        // forever. So if this learner has not heard from the leader for two election timeouts,
+        // report that there is no leader.
         let is_leader_silent =
             !raft.promotable() && raft.election_elapsed > 2 * self.options.election_ticks;
         Role {

@@ -1,5 +1,5 @@
-//! Handles snapshots: taking them of the local state machine, receiving them from the leader, and
-//! monitoring their transfer to other members.
+//! Handles snapshots: takes them from the local state machine, receives them from the leader, and
+//! monitors their transfer to other members.
 //!
 //! A snapshot message carries only metadata. The receiver first downloads, stores and verifies the
 //! chunks, and only then passes the message to raft-rs. That way, raft-rs never waits for a
@@ -21,11 +21,12 @@ pub(crate) struct Snapshots {
     /// The log index of the snapshot that this replica is taking. It is set while the snapshot is
     /// being encoded or waits to be installed.
     taking: Option<u64>,
-    /// True if the snapshot being taken is needed by another member, because of a membership change
-    /// or a request from raft-rs.
+    /// True if another member needs the snapshot that is being taken. That is the case after a
+    /// membership change, or when raft-rs has asked for a newer snapshot.
     is_needed: bool,
-    /// A snapshot whose chunks are written, but which is not installed yet. It waits here while a
-    /// member is downloading the snapshot that it will replace.
+    /// A new snapshot whose chunks are written, but which is not installed yet. Installing it would
+    /// replace the previous snapshot, so it waits here while a member is still downloading the
+    /// previous one.
     taken: Option<SnapshotMeta>,
     /// The log index of the last membership change. A new snapshot is needed if the newest one is
     /// older than this.
@@ -34,8 +35,8 @@ pub(crate) struct Snapshots {
     offer: Option<Message>,
     fetching: Option<SnapshotMeta>,
     arrived: Option<Arrived>,
-    /// Maps each member that is downloading a snapshot from this leader to the tick of its last
-    /// progress.
+    /// The members that are downloading a snapshot from this leader. The value is the tick at which
+    /// the download last made progress.
     transfers: BTreeMap<u64, u64>,
 }
 
@@ -81,9 +82,9 @@ impl<M: StateMachine> Replica<M> {
             || is_needed;
         self.snapshots.is_needed =
             is_needed || self.snapshots.is_needed && self.is_taking_snapshot();
-        // Do not start during a transfer, because the new snapshot would replace the chunks that a
-        // member is reading. Also wait until the previous snapshot is installed, because a second
-        // one at the same index would overwrite its chunks.
+        // Do not start a snapshot while a member is downloading one, because the new snapshot would
+        // replace the chunks that are being read. Also wait until our previous snapshot is
+        // installed. A second snapshot at the same index would overwrite the chunks of the first.
         let is_free = self.snapshots.taking.is_none()
             && self.snapshots.transfers.is_empty()
             && !self.writes.is_taking();
@@ -105,8 +106,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Returns true if the snapshot being taken should be encoded without pauses. That is the case
-    /// if a member is waiting for it, or if the log has grown by an eighth of
-    /// `snapshot_every_bytes` since it began.
+    /// if a member is waiting for it. It is also the case if the log has grown by an eighth of
+    /// `snapshot_every_bytes` since the snapshot was started.
     pub fn is_snapshot_urgent(&self) -> bool {
         self.snapshots.taking.is_some_and(|index| {
             let since_bytes = self.node.store().bytes_between(index, self.applied);
@@ -129,9 +130,9 @@ impl<M: StateMachine> Replica<M> {
     /// Installs the snapshot that this replica has just taken, unless a member is still downloading
     /// the previous one.
     ///
-    /// Under load, a new snapshot is due as soon as a transfer fails, and the old one is offered
-    /// again in the meantime. If the new one replaced it at once, that transfer would fail too, and
-    /// this could repeat forever.
+    /// Without that wait, a member might never catch up under load. When a transfer fails, a new
+    /// snapshot is started at once, and meanwhile the old one is offered again. Installing the new
+    /// snapshot would then break the second transfer too, and this could repeat forever.
     pub(super) fn settle_taken(&mut self) {
         let is_fetched = !self.snapshots.transfers.is_empty();
         if is_fetched && !broken!(self.options, ReplaceFetchedSnapshot) {
@@ -256,16 +257,17 @@ impl<M: StateMachine> Replica<M> {
             .map(|offer| offer.get_snapshot().get_metadata().index)
     }
 
-    /// Handles raft-rs accepting a downloaded snapshot. Resets the in-memory log to the snapshot's
-    /// index, and returns the instruction to do the same on disk, together with the snapshot.
+    /// Called when raft-rs has accepted a downloaded snapshot. Resets the in-memory log to the
+    /// snapshot's index. Returns the instruction to reset the log on disk in the same way, and the
+    /// snapshot itself.
     pub(super) fn install_snapshot(
         &mut self,
         snapshot: &Snapshot,
     ) -> Result<(InstallSnapshot, Arrived), Fatal> {
         let index = snapshot.get_metadata().index;
         let offered = convert::snapshot_from_raft(snapshot);
-        // The snapshot must already be downloaded, because an offer is only passed to raft-rs after
-        // that.
+        // The snapshot must already be here, because the leader's offer is only passed to raft-rs
+        // once the download is complete.
         let arrived = self
             .snapshots
             .arrived
@@ -292,9 +294,9 @@ impl<M: StateMachine> Replica<M> {
     /// Monitors the snapshot transfers to other members, and reports a transfer as failed if it
     /// makes no progress for `snapshot_patience_ticks`.
     ///
-    /// raft-rs sends no entries to a member until it learns how the transfer ended. Without this
-    /// timeout, a member that crashed during the download, or whose response was lost, would stay
-    /// behind forever.
+    /// raft-rs sends no entries to a member until it learns how the transfer ended. It never learns
+    /// that if the member crashes during the download, or if the member's response is lost. Without
+    /// this timeout, such a member would stay behind forever.
     pub(super) fn watch_snapshots(&mut self) {
         if !self.is_raft_leader() {
             self.snapshots.transfers.clear();

@@ -2,8 +2,9 @@
 //! unknown groups without a depth limit (RUSTSEC-2024-0437), so deep nesting would overflow the
 //! stack. Valid raft messages contain no groups, so any group is rejected.
 
-/// The fields of a raft message that hold nested messages: 7 is the entries, and 9 is the snapshot.
-/// The snapshot contains its metadata, which contains the membership.
+/// The numbers of the protobuf fields that hold nested messages. In a raft message, field 7 holds
+/// the entries and field 9 holds the snapshot. The snapshot in turn contains its metadata, and the
+/// metadata contains the membership.
 const MESSAGE: &[(u64, &Shape)] = &[(7, &Shape(&[])), (9, &Shape(SNAPSHOT))];
 const SNAPSHOT: &[(u64, &Shape)] = &[(2, &Shape(METADATA))];
 const METADATA: &[(u64, &Shape)] = &[(1, &Shape(&[]))];

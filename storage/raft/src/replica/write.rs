@@ -10,17 +10,19 @@ use crate::state_machine::StateMachine;
 use raft::eraftpb::Message;
 use std::collections::VecDeque;
 
-/// The batches that have been handed to the driver and are not durable yet, and the state that has
-/// been written so far.
+/// Tracks disk writes: which batches the driver is still writing, and which state is already
+/// durable.
 pub(crate) struct Writes {
     in_flight: VecDeque<InFlight>,
     last_number: u64,
     /// True if the commit index has advanced but has not been written. It is written with the next
     /// batch, or on the next tick if no batch comes first.
     has_lazy_commit: bool,
-    /// The hard state of the newest `Ready`, which every batch carries. The current hard state of
-    /// raft-rs must not be written instead. Its commit index may cover entries that have not been
-    /// handed to the disk yet, while the disk still has other entries at those indexes.
+    /// The hard state (term, vote and commit index) of the newest `Ready`. Every batch includes it.
+    ///
+    /// It would be wrong to write the current hard state of raft-rs instead. That commit index may
+    /// cover entries that are not queued for writing yet. The disk may still hold different,
+    /// uncommitted entries at the same indexes.
     hard_state: HardState,
     pub(crate) persisted_index: u64,
     persisted_term: u64,
@@ -38,7 +40,8 @@ pub(crate) struct Work {
 
 struct InFlight {
     number: u64,
-    /// The raft-rs number of the newest `Ready` that this batch completes, or 0 if there is none.
+    /// The number of the newest raft-rs `Ready` that is fully written once this batch is durable.
+    /// It is 0 if the batch belongs to no `Ready`.
     ready: u64,
     /// The raft term in the hard state that this batch writes.
     term: u64,
@@ -135,8 +138,8 @@ impl<M: StateMachine> Replica<M> {
         self.node.raft.term <= self.writes.persisted_term
     }
 
-    /// Writes the membership that was just applied, together with a commit index that covers the
-    /// change.
+    /// Writes the membership that was just applied. The same batch writes a commit index that is at
+    /// least the index of the membership change.
     pub(super) fn write_membership(&mut self) {
         let batch = Batch {
             membership: Some(self.membership.clone()),
@@ -165,8 +168,9 @@ impl<M: StateMachine> Replica<M> {
         );
     }
 
-    /// Writes an advanced commit index or a compaction step that no other batch has carried. Called
-    /// on each tick.
+    /// Called on each tick. Writes a batch without entries if the commit index has advanced or the
+    /// log can be compacted. Both are normally written along with other batches, so this matters
+    /// when the replica is idle.
     pub(super) fn write_idle(&mut self) {
         let compact_to = self.compact_step();
         if !self.writes.has_lazy_commit && compact_to.is_none() {
@@ -182,8 +186,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn persist(&mut self, mut batch: Batch, mut in_flight: InFlight) {
-        // Every batch carries the newest hard state, so that entries never become durable without
-        // the commit index that came with them. Otherwise a restart could forget a membership
+        // Every batch includes the newest hard state, so that entries and the commit index that
+        // came with them become durable together. Otherwise a restart could forget a membership
         // change that other members already rely on.
         batch.hard_state = Some(self.writes.hard_state);
         if broken!(self.options, HardStateAhead) {

@@ -12,8 +12,8 @@ pub struct DatabaseOptions {
     /// Selects whether sled optimizes for throughput or for disk space. `OVERVIEW.md` compares the
     /// two.
     pub(crate) mode: Mode,
-    /// The number of blocks after which the history starts a new volume (a data file with its
-    /// index).
+    /// The event history is split into volumes, each a data file with its index. A new volume is
+    /// started after this many blocks.
     pub(crate) volume_blocks: usize,
     /// Whether writes are synced to disk. It is false only in tests that show that data is lost
     /// without syncing.
