@@ -46,9 +46,11 @@ struct Load {
 }
 
 impl Load {
-    /// Applies the commands in batches, and returns the time spent in the ledger. Each batch is
-    /// built just before it is applied, as a server would decode it. If all were built in advance,
-    /// their memory would be returned to the system during the measurement.
+    /// Applies the commands in batches, and returns the time spent in the ledger.
+    ///
+    /// Each batch is built just before it is applied, in the same way that a server decodes one log
+    /// entry at a time. Building all batches in advance would distort the result, because their
+    /// memory would be returned to the system during the measurement.
     fn apply(&mut self, commands: impl Iterator<Item = Command>) -> Duration {
         let mut spent = Duration::ZERO;
         let mut commands = commands.map(proposal).peekable();
@@ -138,8 +140,8 @@ fn main() {
             ROUND,
             load.apply((next..next + ROUND).map(|n| pods.bind(n, n))),
         );
-        // Release a fifth of the allocations (by default), scattered so that their neighbours in
-        // memory remain.
+        // Release `ROUND` allocations, which is a fifth of the default total. Pick them from all
+        // over the ledger, so that their neighbours in memory stay allocated.
         let gone = (next - live..next - live + ROUND).map(|n| release(scattered(n, live)));
         figures.rate(&format!("release, round {round}"), ROUND, load.apply(gone));
         next += ROUND;
@@ -244,8 +246,8 @@ fn scrambled(n: u64) -> u64 {
 /// Returns the sequence number of the n-th allocation to release. It visits each of the first
 /// `live` allocations once, with large steps in between.
 fn scattered(n: u64, live: u64) -> u64 {
-    // The multiplier is a prime that divides no round number of allocations, so each allocation is
-    // visited exactly once.
+    // The multiplier is a prime. Unless `live` is a multiple of it, each allocation is visited
+    // exactly once.
     n.wrapping_mul(7_368_787) % live
 }
 

@@ -103,9 +103,11 @@ pub const TOMBSTONE_MS: u64 = 300_000;
 /// confirmed that the old interface is gone. Some plugins call the IPAM plugin's DEL before they
 /// remove the interface.
 pub const SETTLE_MS: u64 = 2_000;
-/// How long an address is withheld after an unknown host answered for it on the link. It is then
-/// free again, and is probed before its next use. A host that owns the address stays for days, but
-/// a leftover sandbox disappears within minutes.
+/// How long an address is withheld after an unknown host on the link has answered a probe for it.
+/// Afterwards the address is free, but it is probed again before its next use.
+///
+/// The host may be a leftover sandbox, which disappears within minutes. A host that really owns the
+/// address stays for days.
 pub const FOREIGN_MS: u64 = 600_000;
 /// How long the result of a request with an ID is stored, so that a retry gets the same result.
 pub const REQUEST_MS: u64 = 600_000;
@@ -220,7 +222,8 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
 }
 
 /// Refuses a command that needs a higher cluster version than the current one. The leader should
-/// never propose such a command, but if it does, every replica refuses it alike.
+/// never propose such a command. If it does, this check makes all replicas refuse the command in
+/// the same way.
 fn timely(context: &Context, command: &Command) -> Result<(), Refusal> {
     let (needed, current) = (command.since(), context.ledger.version());
     match needed <= current {
@@ -270,9 +273,11 @@ impl<'a> Context<'a> {
         self.ledger.vswitches.get(id).ok_or_else(missing)
     }
 
-    /// Returns a number that is unique to this cluster and revision, for example for
-    /// [`crate::row::Job::nonce`]. It comes from the hash of the whole history, which begins with
-    /// the IDs of the servers' data directories and the time. Returns 0 before cluster version 5.
+    /// Returns a number that is unique to this cluster and revision, for uses such as
+    /// [`crate::row::Job::nonce`]. Returns 0 before cluster version 5.
+    ///
+    /// The number is taken from the hash of the whole history. That hash differs between clusters,
+    /// because the first events contain timestamps and the IDs of the servers' data directories.
     fn nonce(&self) -> u64 {
         let [a, b, c, d, e, f, g, h, ..] = self.ledger.chain().0;
         match self.ledger.version() >= MACHINES {

@@ -1,8 +1,8 @@
 //! Records the addresses that a running pod got from another IPAM system.
 //!
-//! Unlike an ADD, this ends no older sandbox, because an importer cannot tell which of a pod's
-//! sandboxes is the newest. It also ignores claims and PodNetworking rules, because the pod uses
-//! the addresses regardless.
+//! Unlike an ADD, this does not release the pod's older sandboxes, because an importer cannot tell
+//! which sandbox is the newest. It also ignores claims and PodNetworking rules, because the pod
+//! already uses the addresses, whatever they say.
 
 use super::{Context, Decided, Decision, given, invalid, recovering, withhold};
 use crate::command::Adopt;
@@ -91,8 +91,8 @@ fn vswitch<'a>(context: &Context<'a>, command: &Adopt) -> Result<&'a VSwitch, Re
     Ok(vswitch)
 }
 
-/// Returns the current state of the address if an import may take it, because it is free or was
-/// withheld for an unknown user. Otherwise returns an error.
+/// Checks that an import may take the address, and returns its current state. The address must be
+/// free, or marked as used by something outside Berth.
 fn available(
     context: &Context,
     vswitch: &VSwitch,

@@ -2,8 +2,8 @@
 //! back, or ends.
 //!
 //! An address becomes available to pods only after the cloud has confirmed that it is on the ENI.
-//! It becomes free only after the cloud has confirmed that it is not, and no call of the job can
-//! still change that.
+//! It becomes free only after the cloud has confirmed that it is off the ENI. Even then, it stays
+//! in the job while a delayed API call could still affect it.
 
 mod assign;
 mod create_eni;
@@ -41,8 +41,8 @@ pub(super) fn decide(context: &Context, command: &AdvanceJob) -> Decided {
     }
     let next = match (job.step, &command.report) {
         (_, Report::Unknown) => unknown(working),
-        // The ENI was deleted outside Berth, so its addresses are gone and its ID will never be
-        // reused. That report is invalid while the ENI is still being created.
+        // A `Deleted` report means that the ENI no longer exists in the cloud, so its addresses are
+        // gone too. The report is invalid while the ENI is still being created.
         (Step::Create, Report::Deleted) => None,
         (_, Report::Deleted) => Some(delete_eni::gone(working)),
         (_, report) if job.work == Work::MoveEni && !working.is_leaving() => {
@@ -68,9 +68,11 @@ pub(super) fn decide(context: &Context, command: &AdvanceJob) -> Decided {
     Ok(working.decision())
 }
 
-/// Handles a call whose outcome is unknown. The call may take effect until its signature expires.
-/// If that could add or remove an address, the job draws no conclusion before then. Returns `None`
-/// for polling steps, where this report is invalid.
+/// Handles a cloud API call whose outcome is unknown, for example after a timeout. Such a call may
+/// still take effect until its request signature expires. If that could do harm, the job records
+/// how long it must wait before it can trust a result.
+///
+/// Returns `None` for steps that only poll, because this report is invalid for them.
 fn unknown(mut working: Working) -> Option<Working> {
     if working.job.step.only_looks() {
         return None;
@@ -82,9 +84,11 @@ fn unknown(mut working: Working) -> Option<Working> {
     Some(working)
 }
 
-/// Returns true if a delayed call of the job's current step could do harm. Attaching twice is
-/// harmless. So is detaching or deleting an ENI that is being deleted, because its ID is never
-/// reused. But a moving ENI may return to the instance that a delayed call detaches it from.
+/// Returns true if the current step's API call could do harm by taking effect late.
+///
+/// Attaching an ENI twice is harmless. A late detach or delete is also harmless while the ENI is
+/// being deleted, because its ID is never reused. But an ENI that is being moved may later return
+/// to its old instance. A late detach would then remove it from there.
 fn matters(job: &Job) -> bool {
     match job.step {
         Step::Detach => job.work == Work::MoveEni,

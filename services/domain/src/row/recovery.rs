@@ -12,12 +12,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// A pseudo node ID for all nodes that the restored ledger lacks, because they joined after the
-/// backup. Only an administrator can confirm that no such nodes exist, or that they are gone.
+/// A placeholder ID that stands for all nodes that joined after the backup was taken. The restored
+/// ledger does not know these nodes. So a recovery waits for this ID until an administrator
+/// confirms that there are no such nodes, or that they are gone.
 pub const UNKNOWN_NODES: NodeId = NodeId(0);
 
-/// How long an in-place recovery waits for the nodes' reports. It equals three session renewal
-/// intervals.
+/// How long a recovery waits for the nodes' reports if it happens in the running cluster (see
+/// [`RecoveryKind::is_in_place`]). It equals three session renewal intervals.
 pub const REPORTS_WITHIN_MS: u64 = 45_000;
 
 /// The reason for a recovery, which determines what the ledger may have missed.
@@ -37,8 +38,8 @@ pub enum RecoveryKind {
 }
 
 stored! {
-    /// The most recent recovery, such as a restore from a backup. It stays open, and no addresses
-    /// are assigned, until every node has reported its running pods.
+    /// The most recent recovery, such as a restore from a backup. It stays open until every node
+    /// has reported its running pods. While it is open, no addresses are assigned.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Recovery {
         /// The sequence number of the recovery, starting at 1.
@@ -54,8 +55,8 @@ stored! {
         pub cluster: ClusterId = 4,
         /// The last revision before the recovery.
         pub follows: Revision = 5,
-        /// The revision of the recovery itself. A recovery skips many revisions, and this is the
-        /// first one after that gap.
+        /// The revision of the command that began the recovery. That command skips many revisions,
+        /// so this is much greater than `follows`.
         pub began: Revision = 6,
         /// The ledger time at which the recovery began.
         pub began_ms: u64 = 7,
@@ -73,11 +74,12 @@ stored! {
         /// The time at which an administrator last restored or reinstated the cluster. See
         /// [`crate::ledger::Position::restored_wall_ms`]. `None` before cluster version 8.
         pub restored_wall_ms: Option<u64> = 560 => late,
-        /// Set if the recovery also applied the operator's newer copy of the claims and settings.
-        /// The value is the revision of that copy. Recorded from cluster version 10 on.
+        /// The operator keeps a copy of the claims and settings in Kubernetes. If the recovery
+        /// applied that copy on top of the backup, this is the copy's revision. Recorded from
+        /// cluster version 10 on.
         pub copied: Option<Revision> = 820 => (hash_copied),
-        /// The start of the last earlier recovery that may have lost claims (the previous row's
-        /// [`Recovery::last_loss`]). Recorded from cluster version 11 on.
+        /// The revision of the last recovery before this one that may have lost claims. It is taken
+        /// from [`Recovery::last_loss`] of the previous row. Recorded from cluster version 11 on.
         pub earlier_loss: Option<Revision> = 840 => (hash_earlier_loss),
     }
 }
@@ -100,8 +102,8 @@ stored! {
         pub addresses: Vec<IpAddr> = 6,
         /// Why the sandbox could not be recorded as a normal allocation.
         pub cause: StrayCause = 7,
-        /// The revision at which the sandbox was reported. To release it, an administrator passes
-        /// this as the generation.
+        /// The revision at which the sandbox was reported. An administrator who wants to release
+        /// the sandbox passes this value as its generation.
         pub since: Revision = 8,
         /// The data needed to turn the sandbox into an allocation later. `None` if it was reported
         /// before cluster version 7.
@@ -110,8 +112,8 @@ stored! {
 }
 
 stored! {
-    /// The data needed to later adopt a stray, which is a reported sandbox that does not fit the
-    /// restored ledger yet.
+    /// The data needed to turn a [`Stray`] into a normal allocation later, once it no longer
+    /// conflicts with the restored ledger.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct StrayDetails {
         /// The generation by which the agent identifies the sandbox. It stays the same when the
@@ -130,7 +132,7 @@ stored! {
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct ReportedBind {
         /// The assignment's generation before the data was lost. If two sandboxes report the same
-        /// address, the one with the higher generation replaced the other.
+        /// address, the one with the higher generation got the address later.
         pub generation: Generation = 1,
         /// The claim that the addresses belong to, or `None` if the agent considers them dynamic.
         pub claim: Option<ClaimName> = 2,
@@ -154,11 +156,11 @@ fn hash_earlier_loss(row: &Recovery, to: &mut Writer<'_>) {
 }
 
 impl ReportedBind {
-    /// A substitute generation that ranks below all others. The agent reports it if the servers had
-    /// stopped listing the sandbox, but its interface still exists.
+    /// A placeholder generation that is lower than any real one. The agent reports it for a sandbox
+    /// whose interface still exists, although the servers had stopped listing the sandbox.
     pub const OLDEST: Generation = Generation(1);
-    /// A substitute generation that ranks above all others. The agent reports it if it answered the
-    /// ADD without the servers, or has lost its record.
+    /// A placeholder generation that is higher than any real one. The agent reports it if it
+    /// answered the sandbox's ADD without the servers, or if it has lost its record of that ADD.
     pub const NEWEST: Generation = Generation(u64::MAX);
 }
 
@@ -245,9 +247,11 @@ impl Recovery {
         eni.0 < self.began.0
     }
 
-    /// Returns the start of the last recovery that may have lost claims. A recovery that applied
-    /// the operator's copy of the claims loses none, but does not bring back claims that were lost
-    /// earlier.
+    /// Returns the revision of the last recovery that may have lost claims.
+    ///
+    /// A recovery loses no claims if it applied the copy of the claims that the operator keeps in
+    /// Kubernetes. But that copy lacks any claims that an earlier recovery lost, so the earlier
+    /// recovery is returned in that case.
     pub fn last_loss(&self) -> Option<Revision> {
         match self.copied {
             Some(_) => self.earlier_loss,
@@ -255,8 +259,8 @@ impl Recovery {
         }
     }
 
-    /// Returns true if this is an in-place recovery whose wait for the nodes' reports has timed out
-    /// by `now_ms`.
+    /// Returns true if the recovery has waited too long for the nodes' reports. Only recoveries in
+    /// a running cluster have such a time limit.
     pub fn is_overdue(&self, now_ms: u64) -> bool {
         self.kind.is_in_place() && now_ms >= self.began_ms.saturating_add(REPORTS_WITHIN_MS)
     }
@@ -293,9 +297,11 @@ impl Recovery {
     }
 }
 
-/// Hashes the recovery's number and the earlier cluster IDs. The IDs are written only if there are
-/// any, so a first recovery keeps the hash that it had in older releases. Their marker is 2, which
-/// the following `kind` field could not be in those releases.
+/// Hashes the recovery's number and the earlier cluster IDs.
+///
+/// The IDs are written only if there are any, so a first recovery has the same hash as in older
+/// releases. They start with the marker byte 2. In older releases, the next byte was `kind`, which
+/// was never 2.
 fn hash_number(row: &Recovery, to: &mut Writer<'_>) {
     to.put(&row.number);
     if !row.earlier.is_empty() {

@@ -1,5 +1,6 @@
 //! Sessions. A session is an agent's time-limited right to act for its node. With the fencing mode
-//! `lease`, an expired session proves that the node has blocked its static addresses.
+//! `lease`, a node blocks its pods' static addresses when its session is not renewed. An expired
+//! session then proves that those addresses can safely move.
 
 use super::VSwitch;
 use crate::address::NetworkKind;
@@ -7,8 +8,9 @@ use crate::event::Writer;
 use crate::id::{BootId, ClaimId, Generation, NodeId, Revision, SessionEpoch};
 use crate::stored::stored;
 
-/// How many of a node's previous boot IDs are stored to reject delayed requests. A request from an
-/// older boot would have been in flight through that many reboots.
+/// How many of a node's previous boot IDs are stored, so that delayed requests from those boots can
+/// be rejected. To slip through, a request would have to stay in flight during more reboots than
+/// this.
 pub const ENDED_BOOTS_MAX: usize = 8;
 
 stored! {
@@ -23,23 +25,24 @@ stored! {
         /// Identifies the session. It is the revision that opened the session.
         pub epoch: SessionEpoch = 3,
         /// The revision since which the agent supports the fencing mode `lease`. In that mode, the
-        /// kernel blocks the static addresses that the agent was sent as soon as the session is not
-        /// renewed.
+        /// kernel blocks the node's static addresses as soon as the session is no longer renewed.
+        /// This covers only the addresses that the agent knows about.
         ///
         /// The value carries over to later sessions in the same boot. If it is `None`, the agent
-        /// cannot fence, and an expired session proves nothing.
+        /// cannot block addresses, so an expired session proves nothing.
         pub fences_since: Option<Revision> = 7,
-        /// The agent has confirmed that it fences all static addresses that the node had at this
-        /// revision. If it is 0, only the addresses that were requested through the agent are known
-        /// to be fenced.
+        /// The revision up to which the agent has confirmed its list of static addresses. The agent
+        /// blocks all of those addresses if the session is not renewed. If this is 0, that is
+        /// certain only for addresses that were requested through the agent.
         pub fenced: Revision = 4,
         /// The revision at which the session expired, or `None` while it is open.
         pub expired: Option<Revision> = 5,
         /// The node's previous boot IDs, oldest first. Requests from these boots are rejected as
         /// outdated.
         pub ended_boots: Vec<BootId> = 6,
-        /// The revision at which a stopping agent got an extended lease, to cover its restart.
-        /// `None` once the next agent has renewed every fence.
+        /// An agent that shuts down can get an extended lease, so that its pods are not blocked
+        /// while it restarts. This is the revision at which it got that lease. It is `None` again
+        /// once the next agent has renewed the lease of every static address.
         pub long_lease: Option<Revision> = 8 => (hash_long_lease),
         /// The boot IDs of other machines that have tried to use this node's name, oldest first.
         pub refused_boots: Vec<BootId> = 9 => (hash_refused_boots),
@@ -66,8 +69,8 @@ pub enum Fencing {
     /// A pod can send from the address only while its node's session is renewed. So an expired
     /// session proves that the old pod is cut off.
     Lease,
-    /// Works like `Manual`. In addition, if an evicted pod's node is down or hangs, the other nodes
-    /// drop that pod's packets, so that its address can move.
+    /// Works like `Manual`, with one addition. If a pod is evicted while its node is down or hung,
+    /// the other nodes drop that pod's packets. Its address can then safely move to a new pod.
     Overlay,
 }
 
@@ -92,13 +95,16 @@ impl Session {
         self.ended_boots.contains(boot)
     }
 
-    /// Returns true if the session has expired, and this proves that the node has blocked the
-    /// static address of the allocation with this generation.
+    /// Returns true if the expired session proves that the node has blocked a static address.
+    /// `generation` identifies the allocation that has the address.
     ///
-    /// The agent fences only addresses that it was sent: those assigned up to [`Session::fenced`],
-    /// and those requested through it since. In both cases, the vSwitch must already have used the
-    /// fencing mode `lease`, and the address must already have belonged to the claim. The latter
-    /// matters because a claim can be created for a running pod's address.
+    /// The agent blocks only addresses that it knows about. It knows those that were assigned up to
+    /// [`Session::fenced`], and those that were requested through it.
+    ///
+    /// Two more things must have been true when the agent learned of the address:
+    /// - The vSwitch already used the fencing mode `lease`.
+    /// - The address already belonged to the claim. A claim can be created later, for the address
+    ///   of a running pod.
     pub fn silences(&self, generation: Generation, claim: ClaimId, vswitch: &VSwitch) -> bool {
         let bound = Revision(generation.0);
         let through_it = self.fences_since.is_some_and(|since| bound > since);
@@ -113,8 +119,8 @@ impl Session {
             && self.expired.is_some_and(|expired| bound < expired)
     }
 
-    /// Returns the revision up to which the agent is known to be up to date. Later changes to
-    /// fencing must still be sent to it.
+    /// Returns the revision up to which the agent knows which addresses to block. Changes after
+    /// that revision must still be sent to the agent.
     pub fn told(&self) -> Revision {
         self.fenced.max(Revision(self.epoch.0))
     }

@@ -28,8 +28,8 @@ pub enum Phase {
     Releasing,
     /// The address is kept for its claim's next pod.
     Held,
-    /// The address belongs to a claim, but a pod that was reported after a restore may still use
-    /// it.
+    /// The address belongs to a claim, but is withheld. After a restore from a backup, a node
+    /// reported a pod that may still be using it.
     Disputed,
     /// The address is withheld because a pod may still use it, typically after a restore.
     Quarantined,

@@ -30,9 +30,10 @@ pub(super) fn assign<'a>(
     };
     check(&working, there)?;
     if there.len() < of(&working, family(&working)).len() && working.in_doubt() {
-        // Only some addresses are on the ENI, and an earlier call with an unknown outcome may still
-        // add the rest. Make the added addresses available to pods now, unless the job has IPv6
-        // addresses, because a pod needs both families.
+        // Only some of the addresses are on the ENI. An earlier call with an unknown outcome may
+        // still add the rest, so the job keeps waiting. Meanwhile, pods can use the added
+        // addresses. That does not work with dual stack, where a pod needs an address of each
+        // family.
         if of(&working, Family::V6).is_empty() {
             working.idle(there);
         }

@@ -89,7 +89,7 @@ pub(super) fn attach<'a>(mut working: Working<'a>, report: &Report) -> Option<Wo
         (Step::Attach, Report::Accepted) if !planted::has(Planted::GrantedBeforeAttached) => {
             working.go(Step::AwaitAttached);
         }
-        // The `Accepted` pattern is reached only in tests that inject the bug
+        // Normally the arm above handles `Accepted`. It gets here only in tests that inject the bug
         // `GrantedBeforeAttached`.
         (Step::Attach, Report::Accepted)
         | (_, Report::Attached | Report::AttachedToTrunk { .. }) => {

@@ -38,8 +38,9 @@ pub(super) fn gone(mut working: Working) -> Working {
     let addresses = working.job.addresses.clone();
     working.free(&addresses, &[]);
     working.end();
-    // A job that adds or removes addresses covers only some of the ENI's addresses, so it leaves
-    // the ENI's row in place. The next comparison of the ledger with the cloud cleans up the rest.
+    // If the job only added or removed addresses, the ENI may have other addresses too, so keep the
+    // ENI's row. The next comparison of the ledger with the cloud cleans up the row and those
+    // addresses.
     if ends_with_the_job(working.job.step) {
         working.end_eni();
     }

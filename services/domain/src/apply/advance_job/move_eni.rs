@@ -28,8 +28,10 @@ pub(super) fn advance<'a>(mut working: Working<'a>, report: &Report) -> Option<W
 }
 
 /// Handles confirmation that the ENI is detached, which proves that the old node no longer uses its
-/// addresses. Moves on to attaching it, unless there is no target node or a delayed detach call
-/// could remove it from that node again.
+/// addresses.
+///
+/// The next step is to attach the ENI to the target node. That step is skipped if there is no
+/// target node, or if a delayed detach call could remove the ENI from that node again.
 fn detached(working: &mut Working) {
     working.remember_late_detach();
     working.job.from = None;
@@ -54,16 +56,16 @@ fn give_up(working: &mut Working, cause: Cause) {
     working.job.node = NO_NODE;
     working.job.from = match step {
         Step::AwaitAttached => working.node(node).map(|node| origin(node)),
-        // The ENI is attached to an unknown instance, and not by this call. Querying the cloud will
-        // show which one.
+        // The ENI is already attached to some other instance. A query to the cloud will show which
+        // one.
         _ => None,
     };
     working.go(Step::Detach);
     working.trouble(cause);
 }
 
-/// Handles an ENI that ends up on no node. Keeps it if a claim still owns its addresses or the job
-/// was only meant to detach it, and deletes it otherwise.
+/// Handles an ENI that ends up on no node. The ENI is kept if a claim still owns its addresses, or
+/// if the job was only meant to detach it. Otherwise it is deleted.
 fn stay(working: &mut Working) {
     if working.is_for_a_claim() || working.job.only_detaches() {
         return rest(working, EniState::Kept);

@@ -1,5 +1,6 @@
-//! Handles the results of removing addresses from an ENI. They become free once the cloud shows
-//! that they are gone, and no delayed call can remove them again.
+//! Handles the results of removing addresses from an ENI. The addresses become free once the cloud
+//! shows that they are gone. If an earlier API call may still take effect, they stay in the job
+//! until that call has expired.
 
 use super::work::Working;
 use crate::command::Report;
@@ -13,9 +14,10 @@ pub(super) fn unassign<'a>(mut working: Working<'a>, report: &Report) -> Option<
         (Step::UnassignIpv4 | Step::UnassignIpv6, Report::Accepted) => {
             working.go(Step::AwaitUnassigned);
         }
-        // The addresses are gone, but a delayed call could remove them from this ENI again after a
-        // new pod got them. So keep waiting. Static addresses are released now, because they can
-        // safely move to another ENI.
+        // The addresses are gone from the ENI, but an earlier call to remove them may still take
+        // effect. If they returned to this ENI for a new pod, that call would remove them again. So
+        // keep waiting. Only static addresses are released now, because they can safely move to
+        // another ENI.
         (step, Report::Unassigned) if working.in_doubt() => {
             working.let_go();
             if step != Step::AwaitUnassigned {
@@ -27,8 +29,8 @@ pub(super) fn unassign<'a>(mut working: Working<'a>, report: &Report) -> Option<
             working.free(&addresses, &[]);
             working.end();
         }
-        // No addresses are left to remove. The job only waits until its delayed call can no longer
-        // take effect.
+        // No addresses are left to remove. The job is only waiting for an earlier API call to
+        // expire.
         (Step::AwaitUnassigned, Report::Refused { cause, .. })
             if working.job.addresses.is_empty() =>
         {

@@ -60,9 +60,10 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
                 "repair",
             ],
         ),
-        // A claim without a pod can get a new expiry time, name, address or policy. Its row also
-        // changes if its address is taken in the cloud, or if a pod that was reported at that
-        // address after a restore ends.
+        // A claim without a pod can get a new expiry time, name, address or policy. Its row changes
+        // in two more cases:
+        // - Another cloud resource takes its address.
+        // - A pod ends that was found to be using the address after a restore.
         (
             Held,
             Held,
