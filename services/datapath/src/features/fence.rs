@@ -1,13 +1,18 @@
-//! Fences a pod's interface: nftables tables in the pod's network namespace block its addresses
-//! unless their lease keeps being renewed.
+//! Implements the fence, which stops a pod from sending from its addresses once their lease has
+//! expired. The fence consists of nftables tables in the pod's network namespace.
 //!
-//! Each nftables family has a table that is named after the interface. The table's only chain drops
-//! packets from a fenced address, unless the address is in the set that the rule refers to. There
-//! are two such sets, called sides, and the kernel expires their elements.
+//! There is one table for each nftables family, named after the pod's interface. Each table has two
+//! alternating sets of allowed addresses, called sides, whose elements the kernel expires. The
+//! table's only chain drops packets from a fenced address, unless the address is in the side that
+//! is in use.
 //!
-//! Before a renewal request is sent, the unused side is *armed*, which starts its timeout. The
-//! rules switch to that side only after the renewal is confirmed. So the lease always counts from
-//! before the request was sent, even if the agent stalls or crashes.
+//! A lease is renewed in two steps:
+//! 1. Before sending the request, the agent *arms* the unused side. That adds the addresses to it
+//!    and starts their timeout.
+//! 2. Once the servers confirm the renewal, the agent switches the rules to that side.
+//!
+//! So the lease always counts from before the request was sent, even if the agent stalls or
+//! crashes.
 
 mod proxy;
 
@@ -33,7 +38,7 @@ const FAMILIES: [Family; 3] = [Family::Inet, Family::Arp, Family::Netdev];
 pub enum Side {
     /// The side that the rules of a newly installed fence refer to.
     A,
-    /// The side that is armed for the first lease renewal.
+    /// The side that takes over at the first lease renewal.
     B,
 }
 
@@ -79,15 +84,18 @@ impl Fence {
         Nftables::open()?.check(fence.tables(fence.families()))
     }
 
-    /// Installs the fence's tables, replacing any existing ones. The addresses cannot send until a
-    /// side has been armed and opened.
+    /// Installs the fence's tables, replacing any existing ones. The pod cannot send from the
+    /// fenced addresses until `arm` and then `open` have been called.
     pub fn install(&self) -> io::Result<()> {
         Nftables::open()?.commit(self.tables(self.families()))
     }
 
-    /// Adds the `netdev` table, which filters raw frames. This is a separate step because some CNI
-    /// plugins request addresses before they create the interface. The table has no rules until the
-    /// next call to `open`, because the pod may already be sending.
+    /// Adds the `netdev` table, which filters raw frames. The table needs the interface to exist.
+    /// This is a separate step because some CNI plugins request addresses before they create the
+    /// interface.
+    ///
+    /// The table stays without rules until the next call to `open`, so that it does not block a pod
+    /// that is already sending.
     pub fn install_for_frames(&mut self) -> io::Result<()> {
         let mut changes = self.tables(&[Family::Netdev]);
         changes.flush_chain(&self.id(Family::Netdev), CHAIN);
@@ -96,8 +104,8 @@ impl Fence {
         Ok(())
     }
 
-    /// Adds the addresses to the sets of `side`, which starts their timeout in the kernel. The
-    /// rules must currently refer to the other side.
+    /// Prepares a lease renewal: adds the addresses to the sets of `side`, which starts their
+    /// timeout in the kernel. `side` must be the side that the rules are not using.
     pub fn arm(&self, side: Side, timeout_ms: u64) -> io::Result<()> {
         self.change(|changes, table| {
             for address in self.addresses_in(table.family) {
@@ -108,7 +116,8 @@ impl Fence {
         })
     }
 
-    /// Switches the rules to `side`. The addresses can then send until that side's timeout expires.
+    /// Switches the rules to the address sets of `side`. The pod can then send from its addresses
+    /// until they time out in those sets.
     pub fn open(&self, side: Side) -> io::Result<()> {
         self.change(|changes, table| {
             changes.flush_chain(table, CHAIN);
@@ -123,7 +132,7 @@ impl Fence {
         self.change(|changes, table| sets().for_each(|set| changes.flush_set(table, &set.name)))
     }
 
-    /// Removes the fence by deleting those of its tables that exist.
+    /// Removes the fence by deleting its nftables tables. Tables that do not exist are skipped.
     pub fn lift(&self) -> io::Result<()> {
         let (mut nftables, mut changes) = (Nftables::open()?, Transaction::default());
         for table in FAMILIES.map(|family| self.id(family)) {
@@ -134,8 +143,8 @@ impl Fence {
         nftables.commit(changes)
     }
 
-    /// Removes an interface's fence, unless its lease has expired. Returns true if the interface
-    /// can send afterwards.
+    /// Removes the fence from an interface, but only if the lease of the interface's addresses is
+    /// still valid. Returns true if the interface can send afterwards.
     pub fn lift_if_open(interface: &str) -> io::Result<bool> {
         let mut fence = Self {
             interface: interface.to_owned(),

@@ -123,9 +123,14 @@ fn find_suspects(host: &Host, scope: &Scope, family: Family) -> io::Result<Vec<S
     Ok(suspects)
 }
 
-/// Returns a generic version of a dropped connection, with addresses and a port that no rule for a
-/// specific pod, host or port would match. Returns `None` for a connection from an outside host to
-/// a pod, because the administrator decides whether to allow those.
+/// Turns a dropped connection into a typical example of its kind, by replacing the details that a
+/// specific firewall rule might match:
+/// - A pod's address becomes the network address of its subnet.
+/// - An outside host's address becomes a fixed remote address.
+/// - The protocol and port become TCP and an unassigned port.
+///
+/// Returns `None` for a connection from an outside host to a pod, because the administrator decides
+/// whether to allow those.
 fn usual_call(call: &Call, scope: &Scope, is_node: impl Fn(IpAddr) -> bool) -> Option<Call> {
     let usual = |address: IpAddr| match scope.subnet_of(address) {
         _ if is_node(address) => address,
@@ -147,9 +152,11 @@ fn usual_call(call: &Call, scope: &Scope, is_node: impl Fn(IpAddr) -> bool) -> O
     })
 }
 
-/// Builds the problem report for a dropped connection, or returns `None` if `culprits` is empty. It
-/// is impossible to tell which of several chains with the same priority dropped a packet, so the
-/// message names them all.
+/// Builds the problem report for a connection that a firewall dropped. Returns `None` if `culprits`
+/// is empty.
+///
+/// If several chains have the same priority, we cannot tell which of them dropped the packet. So
+/// the message names them all.
 fn blocked(culprits: &[&Suspect], call: &Call, subnet: IpNet, scope: &Scope) -> Option<Problem> {
     culprits.first()?;
     let places = Vec::from_iter(culprits.iter().map(|one| one.place())).join(" or ");

@@ -35,14 +35,15 @@ pub struct FlowRecorder {
     unread: Calls,
 }
 
-/// The new connections that were allowed between two readings, and the connections that were open
-/// during that time.
+/// The connections seen between two readings of the counters. These are the new connections that
+/// were allowed, and the older connections that were still open.
 #[derive(Debug, Default)]
 pub struct Calls {
     /// The connections that passed all rules that this node enforces.
     pub passed: Vec<CountedFlow>,
-    /// The connections that the rules inside a local pod may still deny. If such a connection is
-    /// allowed, the destination pod's own table counts it again.
+    /// The connections that were counted before reaching a local pod that enforces its own rules.
+    /// That pod may still deny them. If it allows a connection, its own table counts the connection
+    /// again.
     pub sent: Vec<CountedFlow>,
     /// The number of connections that were not recorded because an nftables set was full.
     pub missed: u64,
@@ -142,8 +143,8 @@ impl FlowRecorder {
         drop(sandbox.table.table.close());
         let read = read.during("enter the pod's network namespace").flatten();
         let mut calls = read.inspect_err(|_| self.unread.is_incomplete = true)?;
-        // A table that was just installed for the first time does not mean a gap, because a new pod
-        // has opened no connections yet.
+        // Installing a pod's table for the first time does not make the counts incomplete, because
+        // a new pod has not opened any connections yet.
         calls.is_incomplete &= was_written;
         self.unread
             .add(calls, |flow| sandbox.addresses.contains(&flow.source));
@@ -236,8 +237,8 @@ impl Calls {
 }
 
 impl CountingTable {
-    /// Reads the table's counters, and then adds information from conntrack. In this order, every
-    /// counted connection already has its conntrack entry when conntrack is read.
+    /// Reads the table's counters, and then adds information from conntrack. The order matters: by
+    /// the time conntrack is read, every counted connection already has its entry there.
     fn read(
         &mut self,
         plan: &Plan,
@@ -283,9 +284,11 @@ impl CountingTable {
         })
     }
 
-    /// Reads a table left by an earlier agent process for the first time. Its counters include
-    /// connections that the earlier process already recorded, so each flow that was active since
-    /// `resumed_at` is counted only once.
+    /// Takes the first reading of a table that an earlier agent process left behind.
+    ///
+    /// The table's counters include connections that the earlier process has already recorded, so
+    /// their values cannot be used. Instead, each flow that was active since `resumed_at` is given
+    /// a count of one.
     fn count_since(&mut self, plan: &Plan, resumed_at: Instant) -> Result<Calls, Error> {
         self.counter.read_at = resumed_at;
         let mut calls = self.count(plan)?;

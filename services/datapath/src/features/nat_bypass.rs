@@ -24,9 +24,10 @@ use proof::{Classes, Proof};
 /// The priority of Berth's NAT chains, which run just before those of iptables. Chains with a lower
 /// priority still run, so their rules need not be checked.
 const PRIORITY: i32 = -101;
-/// The number of rules that the longest NAT chain must have before the bypass is used. Fewer rules
-/// slow a new connection by less than 3%. That gain would not justify the bypass's drawback, which
-/// is that a new NAT rule takes effect only after a short delay.
+/// The bypass is used only if some NAT chain has at least this many rules.
+///
+/// With fewer rules, the chains slow down a new connection by less than 3%. That is too little to
+/// justify the bypass's drawback: a new NAT rule takes effect only after a short delay.
 const RULES_MIN: usize = 32;
 const PRIVATE: [&str; 4] = [
     "10.0.0.0/8",
@@ -79,9 +80,11 @@ impl Default for NatBypass {
 }
 
 impl Scope {
-    /// Lets connections to the whole VPC around `subnet` skip the NAT chains. A node with ENIs
-    /// knows only the vSwitches of its own pods, so this uses the enclosing private IPv4 range or
-    /// IPv6 block. If the Service CIDR is unknown, only `subnet` itself is added.
+    /// Lets connections to the whole VPC that contains `subnet` skip the NAT chains.
+    ///
+    /// A node with ENIs knows only the vSwitches of its own pods, not the VPC's range. So this uses
+    /// the private IPv4 range or the IPv6 block that contains `subnet`. If the Service CIDR is
+    /// unknown, only `subnet` itself is added.
     pub(crate) fn add_vpc_of(&mut self, subnet: IpNet) {
         let mut blocks = Vec::from_iter(PRIVATE.iter().flat_map(|text| text.parse::<IpNet>()));
         if subnet.addr().is_ipv6() {
@@ -101,9 +104,10 @@ impl NatBypass {
         self.proven = None;
     }
 
-    /// Checks the other programs' NAT rules again if that is due, and updates the bypass table.
-    /// This call blocks. A failure only makes new connections slower, so it is logged and not
-    /// returned.
+    /// Updates the nftables table that lets connections skip other programs' NAT chains. If a check
+    /// of those chains is due, it runs first. This call blocks.
+    ///
+    /// A failure only makes new connections slower, so it is logged instead of returned.
     pub fn keep_up(&mut self, host: &Host, scope: &Scope) {
         let classes = Classes::of(scope);
         let is_outdated = self.proven.as_ref() != Some(&classes);
@@ -155,8 +159,8 @@ impl NatBypass {
     /// Writes the bypass table to the kernel. Returns an error message if that fails.
     fn write(&mut self, scope: &Scope) -> Option<String> {
         let error = self.table.write(table::of(scope, &self.proofs)).err()?;
-        // Close the socket that owns the old table, which deletes the table. It might otherwise let
-        // connections skip a new NAT rule.
+        // Delete the outdated table by closing the socket that owns it. If the table stayed, it
+        // might let connections skip a new NAT rule.
         self.table = ManagedTable::owned();
         Some(format!("{error}; the table needs Linux 5.12"))
     }

@@ -15,14 +15,15 @@ use crate::kernel::conntrack::{Conntrack, Phase, TCP};
 use crate::kernel::setting;
 use crate::model::error::{During, Error};
 
-/// The timeout of the conntrack entries that the agent creates for fast-path connections. Entries
-/// are renewed every five minutes, so they survive for at least ten minutes after the agent stops.
-/// An entry that the agent no longer renews expires by itself.
+/// The timeout of the conntrack entries that the agent creates for fast-path connections.
+///
+/// The agent renews each entry every five minutes. So if the agent stops, the entries last for at
+/// least ten more minutes, and then expire by themselves.
 pub const TIMEOUT_SECONDS: u32 = 900;
 /// How often the agent renews the conntrack entry of a fast-path connection.
 const REFRESH_EVERY_SECONDS: u32 = 300;
-/// The number of conntrack entries that each round checks for existence. The check is needed
-/// because an administrator may have deleted entries.
+/// How many connections are sampled in each round, to check that their conntrack entries still
+/// exist. An administrator may have deleted the entries.
 const SAMPLE_SIZE: usize = 128;
 
 /// Periodically creates and renews conntrack entries for fast-path connections. It runs without
@@ -111,8 +112,9 @@ impl Entries {
 
     /// Creates or renews the conntrack entry of a fast-path flow, with the given timeout.
     ///
-    /// If conntrack shows that the connection is translated or closing, the flow is removed from
-    /// the fast path instead. A half-closed flow gets an entry and then also leaves the fast path.
+    /// If conntrack shows that NAT applies to the connection, or that it is closing, the flow is
+    /// removed from the fast path instead. If one end has closed the connection, the entry is
+    /// created and the flow is then removed from the fast path.
     pub fn track(
         &mut self,
         key: &FlowKey,
@@ -148,9 +150,11 @@ impl Entries {
         self.confirm(key, flow, timeout_seconds)
     }
 
-    /// Records in the eBPF map that `flow` now has a conntrack entry. Until then, the eBPF programs
-    /// forward a FIN or a reset without showing it to conntrack, so this also corrects the entry if
-    /// the connection has closed in the meantime.
+    /// Records in the eBPF map that `flow` now has a conntrack entry.
+    ///
+    /// Until this is recorded, the eBPF programs forward a FIN or a reset without showing it to
+    /// conntrack. So the connection may have closed since the entry was written. In that case, this
+    /// function also corrects the entry.
     fn confirm(
         &mut self,
         key: &FlowKey,
@@ -213,8 +217,9 @@ impl Entries {
         })
     }
 
-    /// Returns true if the flow's addresses still belong to the same local pods as when it was
-    /// created. A new pod that reuses an address must not inherit a conntrack entry.
+    /// Returns true if the flow's addresses still belong to the same local pods as when the flow
+    /// was created. This check keeps a new pod that reuses an address from inheriting the old pod's
+    /// conntrack entry.
     fn has_current_pods(&self, key: &FlowKey, flow: &FlowValue) -> bool {
         let veth = |address| self.pods.get(&address).map_or(0, |pod| pod.link);
         key.addresses.map(veth) == flow.links

@@ -1,9 +1,9 @@
-//! Stops the node from replying to ARP and ND requests for its pods once their lease expires. The
-//! kernel's proxy entries never expire, so a node whose agent has died would otherwise keep
-//! attracting traffic for an address that has moved.
+//! Stops the node from replying to ARP and ND requests for its pods' addresses once their lease
+//! expires. This is needed because the kernel's proxy entries never expire. A node whose agent has
+//! died would otherwise keep attracting traffic for an address that has moved to another node.
 //!
-//! Like a pod's fence, this uses two alternating sets of expiring addresses. Each renewal rewrites
-//! all addresses, so nothing is left behind when a pod ends.
+//! Like the fence inside a pod, this uses two alternating nftables sets whose elements expire. Each
+//! renewal rewrites all addresses, so nothing is left behind when a pod ends.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,8 +16,8 @@ use crate::kernel::nftables::{
 };
 use crate::kernel::{from_octets, octets};
 
-/// The name of the set of fenced addresses. The node replies for such an address only while it is
-/// also in the active set of unexpired leases.
+/// The name of the nftables set of addresses that need a lease. The node answers ARP and ND
+/// requests for such an address only while the address is also in the set of valid leases.
 const FENCED: &str = "fenced";
 const ICMPV6: u8 = 58;
 const NEIGHBOUR_ADVERTISEMENT: u8 = 136;
@@ -27,7 +27,8 @@ const NEIGHBOUR_ADVERTISEMENT: u8 = 136;
 #[derive(Debug)]
 pub struct ProxyFence {
     /// The nftables socket. It is kept open because closing it blocks in the kernel, which would
-    /// delay lease renewals. The ADD of a pod with a static address waits for a renewal.
+    /// delay lease renewals. That in turn would delay the CNI ADD of a pod with a static address,
+    /// which waits for a renewal.
     nftables: Nftables,
     /// The changes that [`Self::confirm`] will commit once the servers confirm the renewal.
     pending: Option<Transaction>,

@@ -1,6 +1,8 @@
-//! Detects pod packets that a firewall drops. One chain just before the firewall and one just after
-//! it record new connections and their first replies. Anything that only the first chain recorded
-//! was dropped. This works regardless of how the firewall's rules are written.
+//! Detects pod packets that a firewall drops.
+//!
+//! Berth adds one nftables chain just before the firewall and one just after it. Both chains record
+//! new connections and their first replies. If only the first chain recorded a packet, the firewall
+//! must have dropped it. This works regardless of how the firewall's rules are written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -22,12 +24,14 @@ use crate::pods::netfilter::{LOCAL, NEW, POD_LINKS, REPLY};
 
 const ARRIVED: &str = "arrived";
 const ADMITTED: &str = "admitted";
-/// The number of check rounds for which a dropped connection is remembered. This amounts to six
-/// minutes, because a pod in CrashLoopBackOff retries only every five.
+/// How many rounds of the firewall check a dropped connection is remembered for. This amounts to
+/// six minutes, because a pod in CrashLoopBackOff retries only every five minutes.
 const REMEMBERED_ROUNDS: usize = 72;
-/// The number of accepted connections at which drop detection becomes unreliable. It is half of a
-/// set's capacity. A fuller set may have failed to record a connection, which would then look
-/// dropped.
+/// Drop detection is suspended once the firewall has accepted this many different connections. The
+/// number is half the capacity of the nftables set that records them.
+///
+/// Beyond it, the set may have been full at times. An accepted connection that the set failed to
+/// record would look as if it had been dropped.
 const CALLS_MAX: usize = 256;
 /// The conntrack status bit `IPS_ASSURED`, which is set once both ends of a connection have sent
 /// packets.
@@ -46,8 +50,8 @@ pub struct Recorder {
     table: ManagedTable,
     suspects: Vec<Suspect>,
     dropped: BTreeMap<Call, Drops>,
-    /// The directions that had too many different connections for drops to be detected. This is
-    /// stored so that the warning is logged only once until the firewall changes.
+    /// The kinds of traffic that had too many different connections for drop detection to work.
+    /// They are stored so that the warning is not logged again until the firewall changes.
     overflowed: BTreeSet<Direction>,
 }
 
@@ -58,13 +62,14 @@ pub enum Direction {
     /// A connection from a pod to this node.
     ToNode,
     FromPod,
-    /// A connection to a pod from a client outside the pod's subnet.
+    /// A connection to a pod. Clients in the pod's own subnet are left out, unless that subnet also
+    /// contains hosts that are not pods.
     ToPod,
     /// The reply to a connection that a pod opened.
     Answer,
 }
 
-/// A connection attempt that was recorded next to a firewall chain.
+/// A connection attempt that Berth recorded just before or just after a firewall chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Call {
     pub direction: Direction,
@@ -78,9 +83,10 @@ pub struct Call {
 
 #[derive(Debug, Default)]
 struct Drops {
-    /// A running total of the connection's packets that appeared to be dropped. A total of 1 is not
-    /// conclusive, because that packet may have been between the two recording chains when the sets
-    /// were read.
+    /// How many of the connection's packets appeared to be dropped, summed over all readings.
+    ///
+    /// A total of 1 does not prove a drop. When the sets were read, that packet may have been
+    /// recorded before the firewall, but not yet after it.
     sightings: u64,
     idle_rounds: usize,
 }
@@ -113,13 +119,15 @@ impl Call {
 }
 
 impl Recorder {
-    /// Returns true if this process may have installed the recording table in the kernel.
+    /// Returns true if this process may have installed the nftables table that detects firewall
+    /// drops.
     pub fn is_in_use(&self) -> bool {
         !self.suspects.is_empty()
     }
 
-    /// Updates the recording table for the firewall chains in `suspects`, and returns the
-    /// connections that those chains have recently dropped. Call this once per check round.
+    /// Returns the connections that the firewall chains in `suspects` have recently dropped. Also
+    /// updates the nftables table that watches those chains. Call this once in each round of the
+    /// firewall check.
     pub fn dropped(
         &mut self,
         host: &Host,
@@ -156,8 +164,8 @@ impl Recorder {
     }
 
     fn read(&mut self, host: &Host, direction: Direction, priority: i32) -> Result<(), Error> {
-        // Read the accepted connections both before and after the arrived ones, because set
-        // elements are added and expire while we read.
+        // Set elements are added and expire while we read. So read the connections that passed the
+        // firewall twice: before and after reading those that arrived at it.
         let mut admitted = self.calls(ADMITTED, direction, priority)?;
         let mut dropped = self.calls(ARRIVED, direction, priority)?;
         admitted.extend(self.calls(ADMITTED, direction, priority)?);
@@ -227,8 +235,8 @@ impl Recorder {
     }
 }
 
-/// Builds the name of a recording chain. A minus sign is spelled out, because `nft` could not parse
-/// it when reading its own output.
+/// Builds the name of a chain that records connections. A negative priority is written with the
+/// word "minus". With a minus sign in the name, `nft` could not parse its own output.
 fn name(stage: &str, direction: Direction, priority: i32) -> String {
     format!("{stage}_{direction:?}_{priority}").replace('-', "minus")
 }
@@ -342,7 +350,8 @@ fn record(direction: Direction, subnet: IpNet, is_shared: bool, set: &str) -> Ve
     )];
     if direction != Direction::ToNode {
         // For ICMP, record the type and code instead of the destination port. ICMP has its checksum
-        // at that offset, so every ping would add a new element and fill the set.
+        // where TCP has that port. Recording the checksum would add a new element for every ping,
+        // and fill the set.
         key[3] = FIRST_WORD;
         rules.push(rule(
             Field::Protocol.is(&[if is_ipv6 { 58 } else { 1 }]),

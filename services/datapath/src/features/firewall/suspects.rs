@@ -35,11 +35,12 @@ pub struct Suspect {
     pub chain: BaseChain,
     /// The pod subnets that have the same IP family as the chain.
     subnets: Vec<IpNet>,
-    /// The subnets that a drop or reject rule names explicitly. Such a rule shows that the
-    /// administrator has decided what these pods may do, so their drops are not reported.
+    /// The pod subnets that appear explicitly in a rule that drops or rejects packets. Such a rule
+    /// shows that the administrator has decided what these pods may do, so their dropped packets
+    /// are not reported.
     refused: Vec<IpNet>,
-    /// The subnets that some rule names as its source. Such a rule shows that the administrator has
-    /// decided which outside hosts these pods may connect to.
+    /// The pod subnets that appear as the source in any rule. Such a rule shows that the
+    /// administrator has decided which outside hosts these pods may connect to.
     named: Vec<IpNet>,
     is_ufw: bool,
     /// The number of rules that are reachable from the chain. A change in this number shows that
@@ -130,8 +131,10 @@ impl Suspect {
 }
 
 /// Returns the firewall chains that are responsible for dropping a connection. The result is empty
-/// if the drop looks intentional. `usual` is a generic version of the connection, which no rule for
-/// a specific host or port matches.
+/// if the drop looks intentional.
+///
+/// `usual` is the dropped connection with its addresses and port replaced by placeholders, so that
+/// no rule for a specific host or port matches it.
 pub fn blame<'a>(
     host: &Host,
     suspects: &'a [Suspect],
@@ -153,8 +156,9 @@ pub fn blame<'a>(
     if usual.direction == Direction::ToNode {
         return Ok(culprits);
     }
-    // For forwarded packets, evaluate each chain's rules for the generic connection. Policy engines
-    // and rules for single pods or ports drop packets at the same hook, and must not be blamed.
+    // For a forwarded packet, evaluate each chain's rules to see whether the chain would also drop
+    // `usual`. Policy engines drop packets at the same hook on purpose, and so do rules for single
+    // pods or ports. They must not be blamed.
     let packets = packets(host, usual)?;
     let mut reader = host.rules(Family::of(subnet.addr()), Depth::Sets)?;
     reader.readable_legacy_chains("filter")?;
@@ -219,9 +223,11 @@ fn packets(host: &Host, call: &Call) -> io::Result<Packets> {
     })
 }
 
-/// Returns the `firewall-cmd` commands that allow a subnet's traffic. The `trusted` zone accepts
-/// packets from the pods. Packets to the pods need a firewalld policy, because nodes connect from
-/// their own addresses, and only a policy accepts those in every network mode.
+/// Returns the `firewall-cmd` commands that allow a subnet's traffic.
+///
+/// Adding the subnet to the `trusted` zone allows packets from the pods. Packets to the pods also
+/// need a firewalld policy. Nodes connect to pods from their own addresses, and only a policy
+/// accepts such connections in every network mode.
 fn firewalld_remedy(subnet: IpNet) -> String {
     let family = if subnet.addr().is_ipv6() {
         "ipv6"

@@ -22,8 +22,8 @@ pub struct Reading {
     pairs: HashMap<Pair, Usage>,
     /// True if some connections were left out because the limit `PAIRS_MAX` was reached.
     pub is_partial: bool,
-    /// True if the period was shorter than the shortest conntrack timeout. In that case, every
-    /// connection that ended during the period still has its entry.
+    /// True if less time has passed since the previous reading than the shortest conntrack timeout.
+    /// In that case, every connection that ended in between still has its conntrack entry.
     has_all_ends: bool,
 }
 
@@ -34,8 +34,8 @@ struct Usage {
     /// An upper bound for the time of the last packet, or `None` if the last packet came before the
     /// period began.
     used_at: Option<Instant>,
-    /// The latest expiry time among the conntrack entries that can still carry packets without
-    /// being counted as a new connection.
+    /// The latest expiry time among the conntrack entries that are still usable. Until then, more
+    /// packets can pass without being counted as a new connection.
     expires_at: Option<Instant>,
 }
 
@@ -76,9 +76,11 @@ impl Reading {
         Ok(reading)
     }
 
-    /// Adds to `flows` how long each flow stayed in use, and appends the connections that were open
-    /// without being new. `before` is the previous reading. A connection whose end time is unknown
-    /// is assumed to have lasted until the end of the period.
+    /// Completes the counted `flows` with information from conntrack. `before` is the previous
+    /// reading.
+    ///
+    /// Sets how long each flow stayed in use, and appends older connections that were still open.
+    /// If a connection's end time is unknown, it is assumed to have lasted until `until`.
     pub fn complete(
         &self,
         flows: &mut Vec<CountedFlow>,
@@ -124,9 +126,9 @@ impl Reading {
                 flows.push(lingering(pair, from, end(Some(used_at))));
             }
         }
-        // Handle entries that vanished before their expiry time, for example through a pod's DEL or
-        // a conntrack flush. They may have been in use until then, so report them for the whole
-        // period.
+        // Handle conntrack entries that vanished before their expiry time, for example through a
+        // pod's DEL or a conntrack flush. We do not know when their connections ended, so report
+        // them as in use for the whole period.
         for (pair, usage) in &before.pairs {
             let is_early = |at| !self.has_all_ends || at > until + SECOND;
             if usage.expires_at.is_some_and(is_early) && !self.pairs.contains_key(pair) {

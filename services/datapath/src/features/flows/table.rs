@@ -55,8 +55,10 @@ pub fn on_node(vxlan_port: Option<u16>) -> Plan {
     plan(NODE_SET_SIZE, ignored, callers.into(), NEW | UNTRACKED)
 }
 
-/// Builds the table for a pod whose traffic bypasses the node's network stack. It ignores traffic
-/// on the pod's extra veth to the node (the side link), because the node's table counts that.
+/// Builds the counting table for a pod whose traffic bypasses the node's network stack.
+///
+/// Such a pod also has a veth to the node, called the side link. The pod's table ignores traffic on
+/// that veth, because the node's table counts it.
 pub fn in_pod() -> Plan {
     let ignored = ["lo", SIDE_LINK].into_iter().flat_map(|link| {
         [Field::InputName, Field::OutputName].map(|side| vec![side.is_named(link)])
@@ -64,9 +66,12 @@ pub fn in_pod() -> Plan {
     plan(POD_SET_SIZE, ignored.collect(), vec![Vec::new()], NEW)
 }
 
-/// Builds a counting table. Packets that match an entry of `ignored` are not counted. A packet
-/// addressed to this namespace is counted only if it matches an entry of `callers` and has one of
-/// the conntrack states in `arriving`.
+/// Builds a table that counts new connections. Packets that match an entry of `ignored` are never
+/// counted.
+///
+/// An incoming packet for this network namespace is counted only if both of these are true:
+/// - It matches an entry of `callers`.
+/// - Its conntrack state is one of those in `arriving`.
 fn plan(size: u32, mut ignored: Vec<Vec<Step>>, callers: Vec<Vec<Step>>, arriving: u32) -> Plan {
     let sets = FlowSets {
         prefix: "calls".into(),
@@ -74,8 +79,9 @@ fn plan(size: u32, mut ignored: Vec<Vec<Step>>, callers: Vec<Vec<Step>>, arrivin
         timeout_ms: TIMEOUT_MS,
         has_original_source: true,
     };
-    // Count TCP packets only if they are a SYN. Conntrack also classifies a connection as new if it
-    // first sees it midstream, possibly starting with a packet from the server.
+    // Count a TCP packet only if it is a SYN. The conntrack state NEW is not enough, because
+    // conntrack also uses it for a connection that it picks up midstream. The first packet that it
+    // sees may then even come from the server.
     let is_no_syn = Step::Compare {
         field: TCP_FLAGS,
         mask: Some(vec![SYN | ACK]),

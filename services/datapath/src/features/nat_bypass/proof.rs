@@ -12,12 +12,13 @@ use crate::host::rules::evaluate::{Chains, Packets, Seen, findings};
 use crate::host::rules::model::{BaseChain, Field, Hook, LOCAL, NEW, UNICAST};
 use crate::host::rules::values::Values;
 
-/// The maximum number of ports to list individually as exceptions. If a NAT rule matches more
-/// ports, all connections to the rule's destinations must pass the NAT chains.
+/// If a NAT rule matches only some ports, just those ports are excluded from the bypass. This is
+/// the limit on their number. If the rule matches more ports than this, all connections to the
+/// rule's destinations must pass the NAT chains.
 const PORTS_MAX: u128 = 64;
 
-/// The classes of traffic for which the NAT rules are checked. They name no individual pod or node,
-/// so adding one does not require a new check.
+/// The kinds of traffic for which the NAT rules are checked. They are described by subnets and
+/// ports, so a new pod or node does not require a new check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Classes {
     subnets: Vec<IpNet>,
@@ -25,8 +26,8 @@ pub(super) struct Classes {
     tunnel_port: Option<u16>,
 }
 
-/// The result of checking one IP family's NAT rules: the connections to pods, and the tunnel
-/// packets, that must not skip them.
+/// The result of checking one IP family's NAT rules. It lists the traffic that must not skip those
+/// rules, separately for connections to pods and for the tunnel's packets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Proof {
     pub pods: Exceptions,
@@ -38,8 +39,8 @@ pub(super) struct Proof {
 pub(super) struct Exceptions {
     pub destinations: Vec<IpNet>,
     pub ports: BTreeSet<u16>,
-    /// A description of a NAT rule that may affect every connection in this class, if there is one.
-    /// No connection in the class may then skip the chains.
+    /// Describes a NAT rule that may affect all traffic of this kind, if there is such a rule. In
+    /// that case, none of this traffic may skip the NAT chains.
     pub obstacle: Option<String>,
 }
 
