@@ -1,8 +1,8 @@
 //! Assembles one server replica from its data directory, raft log, history, raft driver, actors and
 //! backend. It has no dependency on gRPC or listeners.
 //!
-//! A replica uses four threads: the caller's thread (shared by the API, the router, the actors and
-//! the journal), the raft thread, the log thread and the history thread.
+//! A replica uses four threads: the raft thread, the log thread, the history thread and the
+//! caller's thread. The API, the router, the actors and the journal all run on the caller's thread.
 
 pub mod components;
 mod observer;
@@ -39,9 +39,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{broadcast, mpsc, watch};
 use uuid::Uuid;
 
-/// The number of raft ticks after which a snapshot transfer counts as lost if the receiving member
-/// has read no chunk. The snapshot is then offered again. With the default tick this is 5 s, the
-/// same time that a connection gets to recover.
+/// A snapshot transfer counts as lost if the receiving member reads no chunk for this many raft
+/// ticks. The snapshot is then offered again. With the default tick this is 5 s, which is also how
+/// long a connection gets to recover.
 const SNAPSHOT_PATIENCE_TICKS: u64 = 100;
 
 /// How often the wall clock is sampled. Frequent samples are needed to tell a brief jump of the
@@ -63,12 +63,13 @@ pub type Revoked = BTreeMap<id::Principal, Arc<berth_domain::row::Identity>>;
 
 pub struct EngineOptions {
     pub directory: Directory,
-    /// Whether the replica bootstraps a new cluster, joins an existing one, or recovers.
+    /// Says whether the replica bootstraps a new cluster, joins an existing one, or recovers.
     pub start: Start,
     pub tick: Duration,
     /// The number of log entries after which a new snapshot is taken.
     pub snapshot_every_entries: u64,
-    /// The number of log entries before a snapshot that are kept when the log is compacted.
+    /// When the log is compacted after a snapshot, this many entries from before the snapshot are
+    /// kept.
     pub snapshot_keep_entries: u64,
     pub transport: Box<dyn Transport>,
     /// Fetches snapshots from other replicas.
@@ -76,8 +77,8 @@ pub struct EngineOptions {
     /// Fetches history events from other replicas, for changes that this replica never applied
     /// itself.
     pub histories: Box<dyn history::Source>,
-    /// The members' client endpoints that are known at startup, before the ledger provides them.
-    /// They let a follower redirect clients to the leader right from the start.
+    /// The members' client endpoints, as far as they are known at startup. With these, a follower
+    /// can redirect clients to the leader even before the members are registered in its ledger.
     pub client_endpoints: BTreeMap<MemberId, Endpoint>,
     /// The cluster version that a new cluster starts with, if this replica becomes its first
     /// leader.
@@ -180,8 +181,8 @@ impl Engine {
             source: options.snapshots,
             sink,
         })?;
-        // Tell raft how far the history is durable. The history may have reported this before the
-        // raft handle existed, in which case that report was lost.
+        // Tell raft up to which log index the history is safely on disk. The history writer may
+        // have reported this already, but any report made before the raft handle existed was lost.
         handle.set_durable_elsewhere(reader.through().index);
         raft.get_or_init(|| handle.clone());
 
@@ -267,8 +268,8 @@ impl Engine {
     }
 }
 
-/// Creates the history writer's callbacks. One reports faults. The other reports to raft up to
-/// which index the history is durable, so that the log is not compacted beyond it.
+/// Creates the history writer's two callbacks. One reports faults. The other tells raft up to which
+/// log index the history is on disk, so that raft keeps all later entries when it compacts the log.
 fn reports(raft: &Raft, faults: mpsc::UnboundedSender<Stopped>) -> history::Reports {
     let raft = Arc::clone(raft);
     history::Reports {

@@ -24,9 +24,9 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use verdict::{Verdict, newest};
 
-/// How long to wait for the history to be written up to an agent's revision, so that their hashes
-/// can be compared. The history is usually only milliseconds behind. After this time, only the
-/// revision numbers are compared.
+/// How long to wait until the history has been written up to the revision that an agent reports.
+/// The history's hash at that revision can then be compared with the agent's. The history is
+/// usually only milliseconds behind. If the wait times out, only the revision numbers are compared.
 const HISTORY_WITHIN: Duration = Duration::from_millis(500);
 /// The maximum number of entries in each of the guard's per-node collections. It keeps a client
 /// from exhausting memory by inventing node names.
@@ -67,9 +67,10 @@ pub(crate) struct Process {
     pub wall: WallClock,
 }
 
-/// Checks the ledger positions that agents send, to detect a rolled-back ledger. Its state lasts as
-/// long as the process rather than one raft term, because a disk can only be rolled back while its
-/// server is down.
+/// Detects that the ledger was rolled back, by checking the ledger positions that agents send.
+///
+/// Its state lasts for the life of the process, and is not reset in a new raft term. A rollback
+/// always involves a new process, because a disk can only be rolled back while its server is down.
 pub struct LedgerGuard {
     admission: Arc<AdmissionGate>,
     process: Process,
@@ -82,22 +83,26 @@ pub struct LedgerGuard {
 struct Votes {
     /// The nodes that have reported a position ahead of the ledger.
     ahead: BTreeSet<NodeName>,
-    /// The largest cluster size (number of nodes) that any node ahead of the ledger remembers.
+    /// The number of nodes in the cluster, as remembered by the nodes in `ahead`. If they disagree,
+    /// this is the largest number.
     nodes: usize,
     /// The newest revision reported by any node that was ahead of the ledger or was refused.
     newest: Revision,
     /// The ledger's revision at the time when this process last proposed a recovery.
     proposed_at: Option<Revision>,
-    /// The creation times of earlier Berth installations from which a node without pods called
-    /// while this ledger was empty. Other nodes of those installations may still run pods, so their
-    /// reports must still be able to start a recovery.
+    /// Earlier Berth installations whose pods may still be running, identified by their creation
+    /// time.
+    ///
+    /// An installation is added when one of its nodes calls while that node has no pods and this
+    /// ledger has no allocations. Its other nodes may still have pods, so their calls must be able
+    /// to start a recovery later.
     predecessors: BTreeSet<u64>,
     denied: BTreeMap<NodeName, Denied>,
 }
 
-/// Records that a node was refused. The record expires with the ledger's next recovery, or when the
-/// node opens a new session or is removed. All of these are ledger changes, so the record also
-/// expires on followers.
+/// Records that a node was refused. The record expires when the next recovery starts, or when the
+/// node opens a new session or is removed. Followers can expire their records too, because they see
+/// all of these events in the ledger.
 struct Denied {
     denial: Denial,
     recovered: Revision,
@@ -114,8 +119,11 @@ impl LedgerGuard {
         }
     }
 
-    /// Returns true if the agent's position is valid without a lookup in the history, for example
-    /// because this process issued it. This check is all that the guard adds to an ordinary call.
+    /// A quick check that the agent has seen nothing that this ledger lacks. Returns true if that
+    /// is clear without reading the history, for example because this process issued the agent's
+    /// position.
+    ///
+    /// This check is the guard's only cost for an ordinary call.
     pub fn is_current(&self, seen: &LedgerPosition) -> bool {
         let own = self.position();
         seen.revision == 0
@@ -125,9 +133,11 @@ impl LedgerGuard {
                 && newest(seen) <= own.revision
     }
 
-    /// Returns the ledger position to send to an agent with a successful reply. A node that was
-    /// ahead of the ledger has reported its pods by now, so its `switches` counter is raised to
-    /// make it adopt this position.
+    /// Returns the ledger position to send to an agent with a successful reply.
+    ///
+    /// If the node was ahead of the ledger, it has reported its pods by now. In that case the
+    /// position's `switches` counter is incremented, which tells the agent to replace its own
+    /// position with this one.
     pub fn answer(&self, seen: &LedgerPosition, standing: Standing) -> LedgerPosition {
         self.serves_since.get_or_init(Instant::now);
         LedgerPosition {
@@ -139,9 +149,8 @@ impl LedgerGuard {
         }
     }
 
-    /// Returns true if this server's history has a different hash than the agent's position at the
-    /// same revision, which means that the two histories have diverged. Returns false if that
-    /// cannot be determined.
+    /// Returns true if the agent has seen a different history than this server. That is the case if
+    /// their hashes differ at the agent's revision. Returns false if the hashes cannot be compared.
     pub async fn has_forked(&self, seen: &LedgerPosition) -> bool {
         let history = self.admission.reads.history();
         let revision = Revision(seen.revision);
@@ -161,8 +170,8 @@ impl LedgerGuard {
         }
     }
 
-    /// Returns true if the ledger contains every change that is in a copy of the ledger taken at
-    /// position `copy`.
+    /// Returns true if `ledger` contains all the changes that are in a saved copy of the ledger.
+    /// `copy` is the position at which that copy was taken.
     pub async fn includes(&self, ledger: &Ledger, copy: &LedgerPosition) -> bool {
         verdict::includes(ledger, copy, self.has_forked(copy).await)
     }
@@ -182,8 +191,9 @@ impl LedgerGuard {
             node,
             seen,
         };
-        // Check whether a restored cluster has replaced this one. Followers check this too, because
-        // redirecting the agent to their leader would lead it away from its own cluster.
+        // Check whether this cluster has been replaced by one that was restored from its data.
+        // Followers check this too. Otherwise they would redirect an agent of the new cluster to
+        // the old cluster's leader.
         if witness.seen.cluster_id != self.position().cluster.as_str() {
             let witness = witness.clone();
             if let Some(denial) = reads
@@ -216,8 +226,8 @@ impl LedgerGuard {
         Ok(Ok(Standing::Ahead))
     }
 
-    /// Returns the recovery command that makes agents accept this cluster again, after a restored
-    /// cluster had replaced it.
+    /// Returns the recovery command that makes agents accept this cluster again. It is needed after
+    /// the agents have switched to a cluster that was restored from this one's data.
     pub fn reinstatement(&self, cluster: ClusterId) -> Command {
         let own = self.position().revision;
         // Assume that the restored cluster's revisions are at least `JUMP_MIN` ahead of this
@@ -234,8 +244,10 @@ impl LedgerGuard {
         })
     }
 
-    /// Returns true if an in-place recovery can end. That is the case if it only waits for nodes
-    /// that the ledger does not know, and the agents' reports show that there are no such nodes.
+    /// Returns true if a recovery of this same cluster (an "in-place" recovery) can end.
+    ///
+    /// Such a recovery also waits for any nodes that the ledger has lost. It can end once it waits
+    /// for nothing else, and the agents' reports show that no node is missing from the ledger.
     pub(crate) fn has_all_reports(&self, ledger: &Ledger) -> bool {
         let votes = self.votes();
         let is_last = ledger
@@ -334,8 +346,8 @@ impl Witness {
         }
         let verdict = verdict::compare(ledger, &self.seen, has_forked);
         let mut votes = self.guard.votes();
-        // A node that has no pods and comes from another installation has nothing that the ledger
-        // could have lost, so it must not start a recovery.
+        // This node comes from another Berth installation and has no pods. The ledger cannot be
+        // missing any of its allocations, so the node must not start a recovery.
         if self.seen.is_empty && !verdict::is_same_installation(ledger, &self.seen) {
             if ledger.allocations_len() == 0 && votes.predecessors.len() < NODES_MAX {
                 votes.predecessors.insert(self.seen.founded_wall_ms);
@@ -360,9 +372,9 @@ impl Witness {
             votes.ahead.insert(self.node.clone());
         }
         if is_too_old {
-            // Record that this agent is upgraded. The cluster version only rises once the agents
-            // are upgraded, but this agent cannot open a session to show that until the version has
-            // risen.
+            // Record here that this agent has been upgraded, to avoid a deadlock. The cluster
+            // version only rises once all agents are upgraded. Agents normally show their version
+            // by opening a session, but this agent is refused until the cluster version rises.
             self.guard
                 .admission
                 .reads
@@ -386,9 +398,12 @@ impl Witness {
         })))
     }
 
-    /// Returns true if this node's report of lost data must not start a recovery. A process starts
-    /// at most one recovery. It also starts none for a single node if other nodes have agreed with
-    /// the ledger for a whole session lifetime.
+    /// Returns true if this node's report of lost data must not start a recovery. There are two
+    /// such cases:
+    /// - This process has already started a recovery.
+    /// - Only this node is ahead of the ledger, while other nodes have open sessions and agree with
+    ///   it. If the node belongs to this installation, the process must also have been serving
+    ///   agents for a whole session lifetime.
     fn is_outvoted(&self, ledger: &Ledger, votes: &Votes) -> bool {
         if votes
             .proposed_at
@@ -398,9 +413,9 @@ impl Witness {
         }
         let ttl = Duration::from_millis(self.guard.admission.sessions.times().ttl_ms);
         let is_stranger = !verdict::is_same_installation(ledger, &self.seen);
-        // Accept the report of a node from another installation if this ledger was empty. The
-        // servers' data may have been wiped while its pods kept running, and only nodes without
-        // pods may have called so far.
+        // A node from another installation may start a recovery if this ledger was empty. The
+        // servers' data may have been wiped while that installation's pods kept running. Other
+        // nodes may already have accepted the new ledger, but only because they had no pods.
         let was_empty = ledger.allocations_len() == 0
             || votes.predecessors.contains(&self.seen.founded_wall_ms);
         if is_stranger && was_empty {

@@ -1,6 +1,6 @@
 //! Computes what a node must do so that hosts outside the cluster can reach its pods: forwarding,
-//! masquerading, address announcements and BGP sessions. The report in each session renewal is
-//! compared with this.
+//! masquerading, address announcements and BGP sessions. Each session renewal reports what the node
+//! actually does, and the leader compares the two.
 
 use berth_domain::Ledger;
 use berth_domain::id::NodeId;
@@ -9,8 +9,8 @@ use berthd_allocator::sessions::Expected;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Returns everything that the node should report about traffic with outside hosts, according to
-/// the BGP peers and the vSwitches' settings.
+/// Returns what the node is expected to have set up for traffic with hosts outside the cluster.
+/// This follows from the configured BGP peers and the vSwitches' settings.
 pub(crate) fn expected(ledger: &Ledger, node: NodeId) -> Vec<Expected> {
     let Some(node) = ledger.node(node).filter(|_| is_used(ledger)) else {
         return Vec::new();

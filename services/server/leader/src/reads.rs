@@ -162,8 +162,8 @@ impl Reads {
         }
         match self.pod_facts(&row.key.cluster, &pod.namespace, &pod.name) {
             Lookup::Gone(version) => Some(version),
-            // The pod is gone if another pod now has its name. It has finished if it had an address
-            // but no longer needs one.
+            // If the UIDs differ, our pod is gone and a new pod has its name. If `no_address` is
+            // set, our pod has finished, because it had an address and no longer needs one.
             Lookup::Known(fact, version) => {
                 (fact.uid != pod.uid.as_str() || fact.no_address).then_some(version)
             }

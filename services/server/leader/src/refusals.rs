@@ -1,9 +1,9 @@
 //! Counts the ADDs that this replica refused, by pod, node and reason, so that an administrator can
 //! list them later.
 //!
-//! The counts do not go through raft, because a kubelet keeps retrying for as long as the cause
-//! persists. Each replica keeps the refusals from its own time as leader, and saves them in its
-//! data directory. They are only informational, and no decision depends on them.
+//! The counts do not go through raft, because a kubelet keeps retrying and every retry would cause
+//! a write. Each replica keeps the refusals from its own time as leader, and saves them in its data
+//! directory. They are only informational, and no decision depends on them.
 
 use berth_proto::v1;
 use berth_store::directory::Note;
@@ -171,8 +171,8 @@ impl State {
         self.is_unsaved = true;
     }
 
-    /// Removes the oldest tenth of the entries. Removing many at once means that a flood of
-    /// refusals does not search the list for each new entry.
+    /// Removes the oldest tenth of the entries. Removing many at once avoids searching the list for
+    /// every new entry during a flood of refusals.
     fn drop_oldest(&mut self) {
         let mut times: Vec<u64> = self.entries.values().map(|one| one.last_wall_ms).collect();
         let until = *times.select_nth_unstable(ENTRIES_MAX / 10).1;

@@ -41,11 +41,11 @@ pub struct Opening {
     pub identity: Option<NodeIdentity>,
     /// The boot ID of the node's kernel, which changes with every reboot.
     pub boot: BootId,
-    /// True if the agent supports fencing, which means that it can block its pods' addresses when
-    /// its session runs out.
+    /// True if the agent can block its pods' addresses when its session expires. This is called
+    /// fencing.
     pub fences: bool,
-    /// The ledger revision of the allocations that the agent has received and now fences. 0 if
-    /// there are none.
+    /// The ledger revision up to which the agent knows its node's allocations, and would block
+    /// their addresses if its session expired. 0 if it has received none.
     pub fenced: Revision,
     /// True if the agent is shutting down and asks for a session with a longer lifetime.
     pub long_lease: bool,
@@ -55,28 +55,29 @@ pub struct Opening {
     pub former: Former,
     /// True if Berth serves only secondary networks on this node.
     pub secondary_only: bool,
-    /// True if the agent is able to report its pods to a restored cluster, and has not done so
-    /// since its last session.
+    /// True if the agent can report its pods to a cluster that was restored from a backup, and has
+    /// not sent that report since its last session.
     pub can_report: bool,
-    /// True if the node has seen changes that the ledger lacks. See
-    /// [`crate::guard::Standing::Ahead`].
+    /// True if the node has seen changes that are missing from the ledger, because the servers have
+    /// lost data. See [`crate::guard::Standing::Ahead`].
     pub is_ahead: bool,
     /// The node's registration as its agent remembers it. It is used to register the node again if
     /// the ledger has lost it.
     pub remembered: Option<RegisterNode>,
 }
 
-/// What the ledger records about the node that an agent wants to open a session for.
+/// The ledger's data about a node whose agent wants to open a session.
 #[derive(Clone, Debug)]
 pub(crate) struct Known {
     pub node: Arc<Node>,
     pub last: Option<Arc<Session>>,
     /// True if the node's most recent session is still open.
     pub is_open: bool,
-    /// True if the node has had no session since a recovery. A recovery also ends the sessions of
-    /// running agents, so in this case a closed session does not prove that the agent has stopped.
+    /// True if the node has had no session since a recovery. Its agent may still be running,
+    /// because a recovery closes all sessions, even those of running agents.
     is_restored: bool,
-    /// True if the node has static addresses that use the fencing mode `lease`.
+    /// True if the node has static addresses that its agent must block when its session expires
+    /// (fencing mode `lease`).
     has_leases: bool,
     /// True if the node is so far identified only by its name, and the calling machine's ID can
     /// become its identity.
@@ -97,14 +98,17 @@ impl Opening {
         }
     }
 
-    /// Returns the identity to register a new node with, or `None` to identify it by its name for
-    /// now. Only agents of older releases get one here, because they send their machine ID as the
+    /// Returns the identity under which to register a new node. `None` means that the node is
+    /// identified only by its name for now.
+    ///
+    /// Only agents of older releases get `Some`, because they send their machine ID as the node's
     /// identity.
     pub(crate) fn new_identity(&self) -> Option<&NodeIdentity> {
         match self.former {
             Former::Unsaid => self.identity.as_ref(),
-            // The machine ID is recorded later, with the node's first session. If the machine is a
-            // clone, another node may take the same ID in the meantime.
+            // The machine ID is recorded later, when the node opens its first session. Cloned
+            // machines can share a machine ID, so another node may register the same ID before
+            // then.
             _ => None,
         }
     }
@@ -175,8 +179,9 @@ impl Registration {
         }
     }
 
-    /// Checks whether the calling boot may take over from the boot that had the node's last
-    /// session. If not, returns that session and how long the caller is refused.
+    /// Checks whether the caller must be refused because the node's last session belongs to a
+    /// different boot ID, which may still be running. If so, returns that session and how long the
+    /// caller is refused.
     fn contested<'a>(
         &self,
         known: &'a Known,
@@ -194,8 +199,11 @@ impl Registration {
     }
 
     /// Replaces an `AnotherMachine` error with a more helpful one if the node's last certificate is
-    /// no longer valid. The old machine then cannot call the servers even if it runs, so waiting
-    /// for it to stop calling proves nothing.
+    /// no longer valid.
+    ///
+    /// The original error says that Berth waits for the old machine to stop calling. But without a
+    /// valid certificate, that machine cannot call at all, so its silence does not prove that it
+    /// has stopped.
     fn or_locked_out(&self, node: &Node, failure: Failure) -> Failure {
         let waits = matches!(failure, Failure::AnotherMachine { .. });
         if !waits || !self.sessions.is_locked_out(node.id) {
@@ -210,9 +218,14 @@ impl Registration {
         Failure::AnotherMachine { why }
     }
 
-    /// Returns true if the caller is the cloud instance of a node that joined a pool automatically.
-    /// The agent may not know its instance ID, so it is enough that this machine had the node's
-    /// last session, or that the Kubernetes Node shows its boot ID.
+    /// Returns true if the caller is the cloud instance behind a node that joined a pool
+    /// automatically.
+    ///
+    /// The agent may not know its instance ID, so that ID is not compared. It is enough that one of
+    /// these holds:
+    /// - The node has had no session yet.
+    /// - The caller's machine had the node's last session.
+    /// - The Kubernetes Node shows the caller's boot ID.
     fn is_its_instance(&self, known: &Known, opening: &Opening) -> bool {
         let node = &known.node;
         let remembers = |last: &Arc<Session>| {
@@ -295,8 +308,8 @@ fn not_it(node: &Node) -> Failure {
     })
 }
 
-/// Returns the error for a machine that uses the same node name as another boot. The text must stay
-/// the same between retries, because agents log each distinct refusal once.
+/// Returns the error for a caller whose node name is in use under another boot ID. The text must
+/// stay the same between retries, because agents log each distinct refusal once.
 fn contest(node: &Node, last: &Session, contested: Contested) -> Failure {
     let (name, boot) = (&node.name, &last.boot);
     let why = match contested {

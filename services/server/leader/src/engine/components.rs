@@ -53,7 +53,8 @@ pub struct Environment {
     pub feeder: Feeder,
     /// Tracks how much of the history has been written durably.
     pub progress: Arc<Progress>,
-    /// The members' client endpoints that are known at startup, before the ledger provides them.
+    /// The members' client endpoints, as far as they are known at startup. They are used until the
+    /// members are registered in the ledger.
     pub client_endpoints: BTreeMap<MemberId, Endpoint>,
     /// The channel on which a fault that stops the replica is reported.
     pub faults: mpsc::UnboundedSender<Stopped>,
@@ -72,10 +73,10 @@ pub struct Limits {
     pub mailboxes: Mailboxes,
     /// The capacity of the router's mailbox. The router forwards each request within a microsecond.
     pub router: usize,
-    /// The capacity of the journal's mailbox, for commands that are not in a raft entry yet. The
-    /// journal's own limits refuse commands before this is reached.
+    /// The capacity of the journal's mailbox, where commands wait to be put into a raft entry. The
+    /// mailbox does not fill up, because the journal's own limits refuse commands first.
     pub propositions: usize,
-    /// The number of calls in flight at which admission refuses ADDs.
+    /// ADDs are refused once this many calls are in flight.
     pub requests: usize,
 }
 

@@ -1,6 +1,8 @@
-//! Receives raft's events on the raft thread, and distributes them. Applied changes go to the
-//! history and to the streams that agents watch, and on the leader also to the router. Member
-//! changes go to the connections between servers, and certificate revocations to the listeners.
+//! Receives raft's events on the raft thread, and distributes them:
+//! - Applied changes go to the history and to the streams that agents watch. On the leader, they
+//!   also go to the router.
+//! - Changes to the cluster's members go to the connections between servers.
+//! - Certificate revocations go to the listeners.
 
 use super::{Registered, Revoked, Stopped as Fault};
 use crate::reads::ClientEndpoints;
@@ -78,13 +80,13 @@ impl RaftObserver {
         self.notify_router(events);
     }
 
-    /// Forwards raft events to the router, except for `Applied` events while this replica is not
-    /// the leader. A follower's router has no actors, and a new leader starts by reading the
-    /// ledger.
+    /// Forwards raft events to the router. `Applied` events are skipped while this replica is not
+    /// the leader. The router does not need them then, because a follower has no actors and a new
+    /// leader starts by reading the ledger.
     ///
-    /// The role is tracked event by event, because entries applied before a leader is deposed still
-    /// complete commands in its journal. The journal fails the remaining commands when it gets the
-    /// role change.
+    /// The role can change within a batch, so it is checked for each event. Entries applied before
+    /// the leadership was lost must still reach the journal, where they complete pending commands.
+    /// The journal fails the remaining commands when it sees the role change.
     fn notify_router(&mut self, mut events: Vec<Event<LedgerMachine>>) {
         events.retain(|event| {
             if let Event::Role(role) = event {
@@ -146,9 +148,11 @@ impl RaftObserver {
         }
     }
 
-    /// Updates the published certificate revocations after an identity has changed. Notifies
-    /// subscribers only if the revocations differ, because every open connection wakes up for a
-    /// notification. A node's new certificate alone triggers none.
+    /// Updates the published certificate revocations after a client identity has changed.
+    ///
+    /// Each notification wakes every open connection, so subscribers are notified only if the
+    /// revocations have changed. For example, recording a node's new certificate causes no
+    /// notification.
     fn take_identity(&self, name: &Principal, row: Option<&Arc<Identity>>) {
         self.revoked.send_if_modified(|revoked| {
             let Some(row) = row.filter(|row| !row.revocations.is_empty()) else {

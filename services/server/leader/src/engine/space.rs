@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 /// How often the free disk space is checked.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The minimum time between two leadership transfers because of a full disk. Without it, the
-/// leadership would circulate constantly if all disks were nearly full.
+/// The minimum time between two leadership transfers caused by a full disk. Without it, the
+/// replicas would keep passing the leadership around if all their disks were nearly full.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(60);
 
 /// Checks the free disk space every second until the task is aborted, and stores the result in

@@ -8,8 +8,9 @@ use berth_domain::id::{NodeName, Revision};
 use berth_domain::row::RecoveryKind;
 use berth_proto::v1::LedgerPosition;
 
-/// The most that a node's reported revision can add to the revision jump of a recovery. It keeps a
-/// false report from using up the range of revision numbers.
+/// A recovery skips enough revision numbers to get past the revisions that nodes report. This
+/// constant limits how many extra numbers such a report can make it skip, so that a false report
+/// cannot use them all up.
 const LEAD_MAX: u64 = 64 * JUMP_MIN;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,14 +29,16 @@ pub(super) fn newest(seen: &LedgerPosition) -> Revision {
     Revision(seen.revision.max(seen.streamed_revision))
 }
 
-/// Returns true if the node belongs to a cluster that has replaced this one: that cluster was
-/// restored from the same installation's data, and more recently than this one was created or
-/// restored.
+/// Returns true if the node belongs to a cluster that has replaced this one. For that, the node's
+/// cluster must have been restored from this installation's data. The restore must also be more
+/// recent than this cluster's own creation or restore.
 pub(super) fn is_replaced(ledger: &Ledger, node: &NodeName, seen: &LedgerPosition) -> bool {
     let own = ledger.position();
-    // If an administrator ordered this cluster's recovery and the node has not joined it yet, that
-    // order wins regardless of the timestamps. An automatic rebuild by the operator does not,
-    // because the rebuilt server's disk may reappear after a second rebuild.
+    // Ignore the timestamps if an administrator ordered this cluster's recovery and the node has
+    // not taken part in it yet. This cluster then counts as the current one.
+    //
+    // An automatic rebuild by the operator gets no such priority. The disk of a rebuilt server may
+    // reappear after a second rebuild has replaced it.
     let is_ordered = ledger.recovery().is_some_and(|recovery| {
         let row = ledger.node_named(node);
         recovery.kind != RecoveryKind::RolledBack
@@ -56,9 +59,11 @@ pub(super) fn is_same_installation(ledger: &Ledger, seen: &LedgerPosition) -> bo
         && seen.founded_wall_ms == own.founded_wall_ms
 }
 
-/// Checks whether the ledger lacks changes that the node has seen. `has_forked` is true if the
-/// history has a different hash at the node's revision. It is needed because a rolled-back ledger
-/// may since have passed the node's revision number.
+/// Checks whether the ledger lacks changes that the node has seen.
+///
+/// `has_forked` must be true if the history's hash at the node's revision differs from the node's
+/// hash. Revision numbers alone are not enough, because after a rollback the ledger may have grown
+/// past the node's revision again.
 pub(super) fn compare(ledger: &Ledger, seen: &LedgerPosition, has_forked: bool) -> Verdict {
     let own = ledger.position();
     let is_same =
@@ -75,9 +80,12 @@ pub(super) fn compare(ledger: &Ledger, seen: &LedgerPosition, has_forked: bool) 
     }
 }
 
-/// Returns true if the ledger contains the changes of a copy taken at position `copy`: either its
-/// own history passed through that position, or it was rebuilt from that copy. Revisions that a
-/// recovery skipped do not count.
+/// Returns true if `ledger` contains all the changes that are in a saved copy, which was taken at
+/// position `copy`.
+///
+/// That is the case if the ledger's own history passed through that position, or if the ledger was
+/// rebuilt from that copy. A recovery skips some revision numbers, and the history has not passed
+/// through those.
 pub(super) fn includes(ledger: &Ledger, copy: &LedgerPosition, has_forked: bool) -> bool {
     let revision = Revision(copy.revision);
     let is_reached = match ledger.recovery().filter(|row| row.began > revision) {
@@ -87,8 +95,11 @@ pub(super) fn includes(ledger: &Ledger, copy: &LedgerPosition, has_forked: bool)
     is_reached && is_same_installation(ledger, copy)
 }
 
-/// Returns how many revision numbers a recovery should skip. The result leads well past `seen`, the
-/// newest revision known to the nodes, which may itself be the result of an earlier jump.
+/// Returns how many revision numbers a recovery should skip, so that the ledger ends up well past
+/// `seen`.
+///
+/// `seen` is the newest revision known to any node. It can be far ahead of `own`, because an
+/// earlier recovery may also have skipped revisions.
 pub(super) fn jump(own: Revision, seen: Revision, wall_ms: u64) -> u64 {
     let usual = revision_jump(own, wall_ms);
     let beyond = seen.0.saturating_sub(own.0).saturating_add(JUMP_MIN);
