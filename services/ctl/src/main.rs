@@ -1,13 +1,21 @@
-//! `berthctl`, the administrator's command line. `commands` has one file per command, `output`
-//! prints their results, and `kubernetes` runs kubectl.
+//! `berthctl`, the administrator's command line. It calls the servers' `berth.v1` API, and prints
+//! the response as a table or as JSON.
 //!
-//! This crate knows nothing of the ledger's rules, Raft or disks. It calls the `berth.v1` API, and
-//! prints the response as a table or as JSON. The JSON documents are the API's own messages,
-//! serialized as `proto/tests/generated/json.rs` describes. A field that has been released must
-//! never be renamed.
+//! This crate has the `main` function and most commands, with one file per command in `commands`.
+//! Read `commands/eni/list.rs` first, which is a complete command in a few lines. The rest of the
+//! program is in three other crates:
+//! - `berthctl-common` has the session, errors, options and output that all commands share.
+//! - `berthctl-enrich` implements `berthctl enrich`.
+//! - `berthctl-import` implements `berthctl import`.
 //!
-//! The crate has no library target, because a library would generate code for every derived method,
-//! even for unused ones.
+//! This crate knows nothing of the ledger's rules, of Raft's implementation, or of how the servers
+//! store their data.
+//!
+//! The JSON documents are the API's own messages, serialized as `proto/tests/generated/json.rs`
+//! describes. A field that has been released must never be renamed.
+//!
+//! This crate has no library target, because a library would generate code for every derived
+//! method, even for unused ones.
 
 // `println!` and `eprintln!` panic if the output pipe is closed. Use `berth_conventions::output`
 // instead.
