@@ -38,8 +38,8 @@ pub struct Capacity {
     /// Assume that some ENIs are reserved for eRDMA (elastic RDMA)
     #[arg(long)]
     rdma: bool,
-    /// How many eRDMA interfaces the type supports (EriQuantity); the built-in catalogue does not
-    /// include this
+    /// The number of eRDMA interfaces that the instance type supports (EriQuantity in the cloud
+    /// API); the built-in catalogue does not have this number
     #[arg(long, value_name = "COUNT", requires = "rdma")]
     rdma_enis: Option<u32>,
     /// The kubelet's maxPods [default: the value that the cloud sets]
@@ -47,8 +47,8 @@ pub struct Capacity {
     max_pods: Option<u32>,
 }
 
-/// Returns the server's response `served`. If no server was reachable, computes the response
-/// locally with `here`, which uses the built-in catalogue of instance types.
+/// Returns `served`, the server's response. If no server was reachable, calls `here` instead, which
+/// computes the response locally from the built-in catalogue of instance types.
 pub fn or_here<T, E: ToString>(
     served: Result<T, berth_client::Error>,
     here: impl FnOnce() -> Result<T, E>,

@@ -143,8 +143,8 @@ impl Replicas {
     }
 }
 
-/// Fills in missing client endpoints in `members` by asking every reachable server. The server that
-/// supplied the list may be lagging, and may not have learned the other members' endpoints yet.
+/// Fills in missing client endpoints in `members` by asking every reachable server. The list came
+/// from a single server, which may be lagging and may not know the other members' endpoints yet.
 async fn fill_in(session: &Session, members: &mut [v1::Member]) -> Result<(), Error> {
     if members
         .iter()

@@ -1,5 +1,5 @@
-//! Implements `berthctl claim`. A claim reserves a static address across restarts, either for one
-//! pod or for several pods that use it in turn.
+//! Implements `berthctl claim`. A claim reserves a static address, so that the address survives pod
+//! restarts. It serves either one pod or several pods in turn.
 
 mod create;
 mod delete;

@@ -20,8 +20,8 @@ pub enum Command {
     Preflight(preflight::Preflight),
     /// Return all of Berth's ENIs to the cloud, before an uninstall. Shows its plan first
     Release(release::Release),
-    /// Show the leader's cloud API calls: which are running, which are rate-limited, and why any
-    /// are paused
+    /// Show the leader's cloud API calls: which are running, which are rate-limited, and which are
+    /// paused and why
     Status(status::Status),
     /// Test on a spare instance that the cloud behaves as Berth assumes. Shows its plan first
     Verify(verify::Verify),

@@ -29,8 +29,8 @@ clear a list, and '' or \"default\" to reset another option. The nodes announce 
 pub struct Set {
     /// The peer's name; the peer is created if it does not exist
     name: String,
-    /// The nodes' AS number, such as 65001, AS65001 or 1.10. Give all peers the same, so that
-    /// routers follow an address that moves
+    /// The nodes' AS number, such as 65001, AS65001 or 1.10. Use the same number for all peers, so
+    /// that routers follow an address when it moves to another node
     #[arg(long, value_name = "ASN", value_parser = values::asn)]
     my_asn: Option<u32>,
     /// The router's AS number; the same as --my-asn for iBGP
@@ -42,8 +42,8 @@ pub struct Set {
     /// The router's TCP port [default: 179]
     #[arg(long, value_name = "PORT", value_parser = or_default(values::port))]
     peer_port: Option<Resettable<u32>>,
-    /// The address to connect from, for a peer with one --node [default: the node's, if that is on
-    /// the link to the router]
+    /// The address to connect from; only for a peer with exactly one --node [default: the node's
+    /// address, if it is on the link to the router]
     #[arg(long, value_name = "ADDRESS", value_parser = or_default(values::address))]
     source_address: Option<Resettable<String>>,
     /// How long either side may be silent before the session ends [default: 90s]
@@ -52,7 +52,7 @@ pub struct Set {
     /// The time between keepalive messages [default: a third of the hold time]
     #[arg(long = "keepalive-time", value_name = "TIME", value_parser = or_default(values::seconds))]
     keepalive_time_s: Option<Resettable<u32>>,
-    /// A file with the TCP MD5 password on one line; - is the standard input
+    /// A file with the TCP MD5 password on one line; use - to read standard input
     #[arg(long = "password-file", value_name = "FILE")]
     password: Option<PathBuf>,
     /// Remove the password
@@ -71,8 +71,8 @@ pub struct Set {
         value_delimiter = ','
     )]
     nodes: Vec<String>,
-    /// The router gets only the routes of these vSwitches; repeat the option or separate names with
-    /// commas. Replaces the current list [default: all with --announce bgp]
+    /// Send the router only the routes of these vSwitches; repeat the option or separate names with
+    /// commas. Replaces the current list [default: all vSwitches that have --announce bgp]
     #[arg(
         long = "vswitch",
         alias = "vswitches",
@@ -92,8 +92,8 @@ pub struct Set {
     /// The routes' LOCAL_PREF; only for iBGP [default: 100]
     #[arg(long, value_name = "NUMBER", value_parser = or_default(values::number))]
     local_pref: Option<Resettable<u32>>,
-    /// The BGP identifier, as an IPv4 address, for a peer with one --node [default: derived from
-    /// each node's address]
+    /// The BGP identifier, as an IPv4 address; only for a peer with exactly one --node [default:
+    /// derived from each node's address]
     #[arg(long, value_name = "ADDRESS", value_parser = or_default(values::address))]
     router_id: Option<Resettable<String>>,
     /// Ask the router to keep a node's routes while its agent restarts [default: true]
@@ -133,8 +133,9 @@ impl Set {
         Ok(Box::new(peer))
     }
 
-    /// Returns the API field name and the flag of each omitted option whose existing value may
-    /// conflict with the new settings.
+    /// Returns the options that the user omitted and that may cause a conflict. An omitted option
+    /// keeps its old value, which may not fit the new settings. Each entry is the option's API
+    /// field name and its flag.
     fn omitted(&self) -> Vec<(&'static str, &'static str)> {
         let all = [
             (
@@ -215,9 +216,10 @@ impl Set {
     }
 }
 
-/// If the server rejected an existing setting that the user did not specify, replaces the error's
-/// advice with "add `--FLAG default`". The server's advice is to omit the setting, but in berthctl
-/// an omitted setting keeps its old value.
+/// Corrects the advice in `error` if the server rejected a setting that the user did not specify.
+///
+/// The server advises omitting that setting. That does not help in berthctl, where an omitted
+/// option keeps its old value. So we advise adding `--FLAG default` instead.
 fn with_reset_hint(error: berth_client::Error, omitted: &[(&str, &str)]) -> Error {
     let hint = error.refusal().and_then(|refusal| {
         let (field, flag) = omitted.iter().find(|(field, _)| *field == refusal.field)?;
@@ -250,8 +252,10 @@ async fn warn_of_unknown_nodes(session: &Session, names: Vec<String>) {
     }
 }
 
-/// Returns the value given on the command line, or `old` if the option was omitted. A reset gives
-/// zero or an empty string, so use this only for fields where the API treats that as the default.
+/// Returns the value given on the command line, or `old` if the option was omitted.
+///
+/// If the user reset the option, the result is zero or an empty string. So use this function only
+/// for fields where the API reads that value as "use the default".
 fn given_or<T: Default>(given: Option<Resettable<T>>, old: T) -> T {
     given.map_or(old, |given| given.0.unwrap_or_default())
 }

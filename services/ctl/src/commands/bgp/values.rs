@@ -62,8 +62,9 @@ pub(super) fn number(text: &str) -> Result<u32, String> {
 }
 
 /// Parses a BGP timer into whole seconds. A number without a unit means seconds, as on routers.
-/// Zero is rejected, because it disables the timer on routers but the API would treat it as the
-/// default.
+///
+/// Zero is rejected. On a router, zero disables the timer, but Berth's API would read it as "use
+/// the default".
 pub(super) fn seconds(text: &str) -> Result<u32, String> {
     let time = text
         .parse()

@@ -10,8 +10,9 @@ use berthctl_common::error::Error;
 use berthctl_common::output::view::check::{BgpSessions, CheckReport, Observations};
 use berthctl_common::session::Session;
 
-/// The maximum number of times that the servers are queried in order to see them all at the same
-/// log index. Under load, they are rarely at the same index at the same time.
+/// The maximum number of rounds in which we query the servers. Their ledgers can only be compared
+/// at the same Raft log index. Under load the servers are rarely at the same index, so this can
+/// take many rounds.
 const ROUNDS_MAX: u32 = 40;
 /// The pause between two rounds of querying the servers for their ledger digests.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -19,16 +20,18 @@ const PAUSE: Duration = Duration::from_millis(100);
 const NO_WARNINGS: &str = "the cluster's warnings are missing from this report, because the servers are too old to list them; upgrade them";
 const REPORTS_PENDING: &str =
     "could not compare all nodes, because the leader is new; run the check again";
-/// The longest time to wait for the agents and the operator to report to a new leader. It is
-/// slightly longer than the minute for which the leader itself waits.
+/// The longest time to wait for the agents and the operator to report to a new leader. The leader
+/// itself waits one minute for these reports, so we wait slightly longer.
 const REPORTS_WITHIN: Duration = Duration::from_secs(70);
 /// The pause between checks while waiting for the agents and the operator to report to a new
 /// leader.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// Runs the check. If it finds nothing but the leader is new, repeats it until the agents and the
-/// operator have reported, because a new leader does not know about the nodes' problems before
-/// that.
+/// Runs the check, and repeats it if the leader is too new to know about the nodes' problems.
+///
+/// A new leader only learns of those problems when the agents and the operator report to it. So if
+/// the check passes while reports are pending, we repeat it until they arrive or `REPORTS_WITHIN`
+/// has passed.
 pub(super) async fn look_when_reported(
     session: &Session,
     replicas: &Replicas,
@@ -50,9 +53,10 @@ pub(super) async fn look_when_reported(
     Ok(report)
 }
 
-/// Runs the check once. Fetches each server's status and the leader's list of problems, and then
-/// polls the servers' ledger digests until they can be compared. Finally compares their history
-/// hashes at a revision that all of them have.
+/// Runs the check once, in these steps:
+/// 1. Fetch each server's status, and the leader's list of problems.
+/// 2. Poll the servers' ledger digests until they can be compared at the same log index.
+/// 3. Compare the servers' history hashes at a revision that all of them have.
 pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<CheckReport, Error> {
     let mut seen = Observations::default();
     let endpoints = &replicas.endpoints;

@@ -7,16 +7,17 @@ use berthctl_common::output::view::check::Observations;
 use berthctl_common::output::view::finding::sentence;
 use berthctl_common::session::{PAGE_SIZE, Session};
 
-/// Records the errors that the old servers report in `seen`, and adds the parts that could not be
-/// compared to `listed`.
+/// Fetches the errors from servers older than 0.5.0, and records them in `seen`. If a part of the
+/// cluster could not be compared with the ledger, a message about that is added to `listed`.
 pub(super) async fn look(
     session: &Session,
     seen: &mut Observations,
     listed: &mut v1::ListWarningsResponse,
 ) {
     see_gateways(session, seen).await;
-    // Ask whether reports are pending before fetching the agents' problems. If none are pending,
-    // the list that is fetched afterwards is complete.
+    // The order matters. First ask whether the leader is still waiting for agents to report, and
+    // only then fetch the agents' problems. If the leader was not waiting, we know that the list of
+    // problems is complete.
     look_at_troubles(session, seen, listed).await;
     hear_agents(session, seen).await;
     look_at_pods(session, seen).await;
@@ -27,7 +28,7 @@ pub(super) async fn look(
     }
 }
 
-/// Records an error for each pod that has the address that its node's bridge uses as the gateway.
+/// Records each pod whose address collides with the gateway address of the bridge on its node.
 async fn see_gateways(session: &Session, seen: &mut Observations) {
     let request = v1::ListVSwitchesRequest {
         page_size: PAGE_SIZE,
@@ -98,8 +99,9 @@ async fn look_at_pods(session: &Session, seen: &mut Observations) {
     }
 }
 
-/// The reasons that count as errors in the `ListTroubles` response of servers older than 0.5.0.
-/// Newer servers report a severity themselves, so never add to this list.
+/// The reasons that count as errors when a server older than 0.5.0 returns them from
+/// `ListTroubles`. Never add to this list, because newer servers report each problem's severity
+/// themselves.
 const FAILURES: &[&str] = &[
     "ChangedInCloud",
     "AgentSilent",
@@ -118,8 +120,8 @@ const FAILURES: &[&str] = &[
     "OutsideIgnored",
 ];
 
-/// Records the errors that the leader found when comparing the ledger with the cluster, and the
-/// parts that it could not compare.
+/// Records the errors that the leader found when it compared the ledger with the cluster. Also
+/// records which parts of the cluster the leader could not compare.
 async fn look_at_troubles(
     session: &Session,
     seen: &mut Observations,
@@ -138,8 +140,8 @@ async fn look_at_troubles(
         FAILURES.contains(&one.reason.as_str()) || one.kind == "Node" && one.reason == "UnknownNode"
     });
     let mut sentences: Vec<String> = failures.map(sentence).collect();
-    // Remove repeated messages. A duplicate address produces the same message for each of its
-    // users.
+    // Remove repeated messages. If several pods use the same address, the leader reports the same
+    // message once for each pod.
     sentences.dedup();
     sentences.iter().for_each(|sentence| seen.warned(sentence));
     listed.reports_pending = answer

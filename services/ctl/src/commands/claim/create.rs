@@ -1,4 +1,5 @@
-//! Implements `berthctl claim create`, which reserves a static address for a pod or a key.
+//! Implements `berthctl claim create`, which reserves a static address. The claim is either for one
+//! pod, or for a key that pods request with the annotation `berth.io/claim`.
 
 use berth_conventions::output::note;
 use berth_proto::v1;
@@ -21,14 +22,15 @@ Examples:
 The last example creates a claim for any one pod at a time in the namespace that has the annotation berth.io/claim=vip.
 For the pods of a Deployment, use a template: `berthctl claim template set`.";
 
-/// Create a claim: a static address for a pod or a key. The pod need not exist yet
+/// Create a claim, which reserves a static address for a pod or for a key that pods request by
+/// annotation. The pod need not exist yet
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Create {
     /// The pod (NAMESPACE/NAME), one of its secondary interfaces (NAMESPACE/NAME@INTERFACE), or a
     /// key (NAMESPACE/key=KEY)
     pod: PodName,
-    /// The Kubernetes cluster, if this Berth serves several
+    /// The name of the Kubernetes cluster, if this Berth installation serves several
     #[arg(long, value_name = "NAME", default_value = "default")]
     cluster: String,
     /// The vSwitch to take the address from; if repeated, the first one that can satisfy the

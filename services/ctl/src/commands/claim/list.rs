@@ -23,7 +23,7 @@ pub struct List {
     /// Only this namespace
     #[arg(short, long, value_name = "NAME")]
     namespace: Option<String>,
-    /// Only claims that expire within this time: 30m, 1h
+    /// Only claims that expire within this time, such as 30m or 1h
     #[arg(long, value_name = "WITHIN", value_parser = time::parse_distance)]
     expiring: Option<Duration>,
     /// Only claims whose workload or namespace is gone; `berthctl claim prune` deletes them

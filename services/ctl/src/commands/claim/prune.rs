@@ -24,7 +24,8 @@ Examples:
 A workload that is restored later gets other addresses. Slots are deleted with their claim template. Claims stay if they wait for their
 first pod, or if an object in Kubernetes declares them.";
 
-/// Delete the claims whose workload or namespace is gone. Shows them first
+/// Delete the claims whose workload or namespace is gone. Lists them and asks for confirmation
+/// first
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Prune {
@@ -71,8 +72,9 @@ impl Prune {
         let mut templates = HashSet::new();
         for Orphan(claim) in &found.items {
             let change = Some(change.to_wire());
-            // A '#' in the name marks a slot of a claim template, which is deleted together with
-            // its template. Ignore names with '@', because an interface name may contain '#' too.
+            // A claim whose name contains '#' is one slot of a claim template. We delete such a
+            // slot by deleting its template. A name with '@' is never treated as a slot, because
+            // '@' introduces an interface name, which may contain '#' too.
             let slot = claim
                 .name
                 .split_once('#')

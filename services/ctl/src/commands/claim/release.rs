@@ -1,5 +1,5 @@
-//! Implements `berthctl claim release`, with which a user confirms that the pod that had a claim's
-//! address is gone.
+//! Implements `berthctl claim release`. With it, a user confirms that a claim's previous pod is
+//! gone, so that the next pod can have the address.
 
 use berth_proto::v1;
 use clap::Args;
@@ -17,8 +17,8 @@ Use this when a pod is waiting for its static address because Berth cannot prove
 `berthctl claim show` shows what the claim is waiting for. If the previous pod is still running, two pods will have the same address; with
 fencing `lease`, its node cuts it off first if that node is reachable. To delete the claim itself, use `berthctl claim delete`.";
 
-/// Confirm that the pod that had a claim's address is gone, so that its replacement gets the
-/// address immediately
+/// Confirm that a claim's previous pod is gone, so that its replacement gets the address
+/// immediately
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Release {

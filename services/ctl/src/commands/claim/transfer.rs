@@ -1,5 +1,6 @@
-//! Implements `berthctl claim transfer`, which gives a claim and its addresses to another pod name
-//! or key.
+//! Implements `berthctl claim transfer`, which gives a claim and its addresses to a pod with
+//! another name. The claim can also go to a key, which pods request with the annotation
+//! `berth.io/claim`.
 
 use berth_proto::v1;
 use clap::Args;

@@ -38,7 +38,8 @@ pub struct Release {
     /// Let pools create ENIs again
     #[arg(long)]
     undo: bool,
-    /// How long to wait until the cloud shows none; the servers go on afterwards
+    /// How long to wait for the cloud to confirm that all ENIs are deleted; after that, the servers
+    /// keep deleting in the background
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = berthctl_common::time::parse_distance)]
     wait: Duration,
     #[command(flatten)]
@@ -50,7 +51,8 @@ struct Plan {
     #[serde(flatten)]
     state: v1::ReleaseCloudResponse,
     enis: Vec<v1::Eni>,
-    /// The IDs of ENIs that belong to this cluster in the cloud, but are missing from the ledger.
+    /// The IDs of ENIs that the cloud lists as belonging to this cluster, but that are missing from
+    /// the ledger.
     orphans: Vec<String>,
 }
 

@@ -12,7 +12,7 @@ use berthctl_common::output::view::removal::Done;
 use berthctl_common::session::Session;
 
 /// Delete a claim template and its slots; the addresses become free after the cooling period.
-/// Refused while a pod has one
+/// Refused while a pod has one of the addresses
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  berthctl claim template delete shop/web --reason 'shop closed'"

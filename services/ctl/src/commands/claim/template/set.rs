@@ -24,18 +24,18 @@ ones, so allow enough slots for the surge, or the update stalls; Berth warns abo
 from berth-operator or `berthctl facts report`; without either, the pods get dynamic addresses. When you change an existing template,
 options that you omit keep their values.";
 
-/// Give a workload's pods static addresses, or change how many
+/// Give a workload's pods static addresses, or change the number of those addresses
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Set {
     /// The template, as NAMESPACE/NAME; it is created if it does not exist
     #[arg(value_parser = template_name)]
     name: PodName,
-    /// The Kubernetes cluster, if this Berth serves several
+    /// The name of the Kubernetes cluster, if this Berth installation serves several
     #[arg(long, value_name = "NAME", default_value = crate::commands::claim::name::CLUSTER_DEFAULT)]
     cluster: String,
     /// The workload whose pods get the addresses, such as Deployment/web, cronjob/export or
-    /// rollout/pay. It can be changed while no pod has a slot
+    /// rollout/pay. It can only be changed while no pod has one of the addresses
     #[arg(long, value_name = "KIND/NAME")]
     workload: Option<String>,
     /// The labels that the pods must have, such as app=web,tier!=canary. A new template needs this,
@@ -45,8 +45,8 @@ pub struct Set {
     /// The vSwitch to take the addresses from. Required for a new template; cannot be changed
     #[arg(long, value_name = "NAME")]
     vswitch: Option<String>,
-    /// The number of addresses. Required for a new template. Lowering it releases the last slots,
-    /// and is refused while pods have them
+    /// The number of slots, each of which holds one pod's address. Required for a new template.
+    /// Lowering it releases the last slots, and is refused while pods use them
     #[arg(long, value_name = "NUMBER")]
     slots: Option<u32>,
     /// What a pod does if no slot is free: wait for one, or take a dynamic address [default: wait]
@@ -57,8 +57,9 @@ pub struct Set {
     /// [default: never]
     #[arg(long)]
     policy: Option<String>,
-    /// An address or a range that the slots stay within; may be repeated. A new list moves free
-    /// slots, and '' removes the list [default: any free addresses]
+    /// An address or a range from which the slots take their addresses; may be repeated. If you
+    /// change the list, unused slots move into it; '' removes the list [default: any free
+    /// addresses]
     #[arg(long = "address", value_name = "ADDRESS")]
     addresses: Vec<String>,
     /// A security group for the ENIs that carry the addresses; may be repeated, cannot be changed
