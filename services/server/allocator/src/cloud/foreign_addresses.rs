@@ -20,12 +20,14 @@ pub struct ForeignAddresses {
     pub theirs: BTreeSet<IpAddr>,
     /// The foreign addresses that the previous scan found.
     pub before: BTreeSet<IpAddr>,
-    /// If true, a foreign address is freed even if the previous scan did not show it either. Its
-    /// owner may be a resource without a visible ENI, which may since have been deleted.
+    /// If true, every foreign address that the current scan does not show is freed. If false, it is
+    /// freed only if the previous scan showed it. Some resources have no visible ENI, so their
+    /// addresses never appear in a scan, and a scan cannot show that they were deleted.
     pub tries_all: bool,
 }
 
-/// Returns those of `addresses` that are free in the vSwitch, so that it could assign them to pods.
+/// Filters `addresses` down to those that are free in the vSwitch, and so could be assigned to
+/// pods.
 pub(super) fn free_among<'a>(
     ledger: &Ledger,
     vswitch: VSwitchId,
@@ -40,8 +42,9 @@ pub(super) fn free_among<'a>(
     addresses.filter(is_ours).filter(is_free).copied().collect()
 }
 
-/// Returns the addresses that have become foreign, and those that no longer are, compared with the
-/// ledger. Both lists are empty if the ledger is up to date.
+/// Compares a scan of a vSwitch with the ledger. Returns the addresses that other cloud resources
+/// have started to use, and those that they have stopped using. Both lists are empty if the ledger
+/// is up to date.
 pub(crate) fn news(ledger: &Ledger, seen: &ForeignAddresses) -> NoteForeign {
     let has_gone = |(at, state): &(IpAddr, AddressState)| {
         *state == AddressState::Foreign

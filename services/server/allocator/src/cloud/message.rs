@@ -10,8 +10,8 @@ use berth_cloud::{Call, Error};
 use berthd_replica::failure::Failure;
 use berthd_replica::feed::Dated;
 
-/// Delivers applied ledger changes, such as those of cloud jobs, ENIs, nodes and vSwitches, in
-/// order.
+/// A batch of changes that were applied to the ledger, in order. They concern cloud jobs, ENIs,
+/// nodes and vSwitches, for example.
 #[derive(Debug)]
 pub struct Changed(pub Vec<Dated>);
 
@@ -33,8 +33,9 @@ pub struct LoadInstanceType(pub InstanceTypeName, pub Reply<Result<(), String>>)
 #[derive(Debug)]
 pub struct SendCall(pub Call, pub Reply<Option<Result<Body, Error>>>);
 
-/// Reports that a pod is waiting for a static address that this holder still has. The actor then
-/// polls the holder's instance, and [`CloudErrors::is_off`] shows whether it has stopped.
+/// Reports that a new pod is waiting for a static address that an old pod (the holder) still has.
+/// The actor then polls the instance on which the old pod ran. [`CloudErrors::is_off`] shows
+/// whether that instance has stopped.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckMachine(pub Holder);
 

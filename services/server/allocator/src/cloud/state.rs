@@ -1,5 +1,7 @@
-//! The state of the `CloudActor`: a state machine (conductor) for each cloud job, the rate limiter
-//! (budget), and the calls that are queued or in flight.
+//! The state of the `CloudActor`. It consists of:
+//! - a state machine for each cloud job, called a conductor,
+//! - the rate limiter, called the budget, and
+//! - the API calls that are queued or in flight.
 //!
 //! This code does no I/O. Its methods take the time and the cloud's answers as arguments, and
 //! return the actions to perform as [`Effect`]s.
@@ -54,8 +56,8 @@ use std::sync::Arc;
 use survey::Surveys;
 use types::Types;
 
-/// The owner to which the rate limiter attributes calls that are not made for a single node, such
-/// as batched queries.
+/// The rate limiter tracks which node each call is made for. This placeholder is used for calls
+/// that belong to no single node, such as batched queries.
 const NOBODY: u64 = 0;
 
 /// An action that [`CloudState`] needs the actor to perform.
@@ -84,8 +86,9 @@ pub enum Effect {
     /// Reports that the scan of this vSwitch has failed, so that the address requests that were
     /// waiting for it can proceed.
     SurveyFailed(VSwitchId),
-    /// Makes these nodes plan their ENIs and addresses again. For example, some of their ENIs have
-    /// become unusable, or they kept surplus addresses during a cloud outage.
+    /// Makes these nodes recalculate which ENIs and addresses they need. This is necessary, for
+    /// example, when some of their ENIs have become unusable, or after a cloud outage during which
+    /// they kept surplus addresses.
     Look(BTreeSet<NodeId>),
     /// Answers the requests that are waiting for the limits of these instance types.
     Told {
@@ -98,14 +101,14 @@ pub enum Effect {
     WakeAt(u64),
 }
 
-/// Maps each API action to the number of calls sent in this leader term, and the number of calls
-/// allowed per minute.
+/// Maps each API action to two numbers: the calls sent since this server became the leader, and the
+/// calls allowed per minute.
 pub type Calls = BTreeMap<&'static str, (u64, u32)>;
 
 /// A summary of the cloud actor's state, for status output and metrics.
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
-    /// How far Berth currently restricts its calls because the cloud API is failing.
+    /// How strictly Berth currently limits its own calls in response to failures of the cloud API.
     pub level: Level,
     /// The reason for the last change of `level`.
     pub why: String,
@@ -123,14 +126,15 @@ pub struct Observation {
     /// The running pods that the last audit found to be affected by changes in the cloud.
     pub harms: Vec<Harm>,
     pub slow_jobs: Vec<SlowJob>,
-    /// The instances that keep a recovered cluster from taking over all ENIs, because their agents
-    /// have not reported to it. `None` if the [`CloudGate`] is open, or no audit has finished yet.
+    /// The instances whose agents have not reported since this cluster was recovered. They prevent
+    /// the cluster from taking control of all its ENIs. `None` if the [`CloudGate`] is already
+    /// open, or if no audit has finished yet.
     pub gate_blockers: Option<Vec<InstanceId>>,
     /// Maps each private address on Berth's ENIs that has an elastic IP (EIP) to that EIP.
     pub eips: BTreeMap<IpAddr, String>,
 }
 
-/// The settings from which a leader term's [`CloudState`] is created.
+/// The settings from which a new leader creates its [`CloudState`].
 #[derive(Clone, Debug, Default)]
 pub struct Provided {
     /// The rate limits of the cloud API.
@@ -153,24 +157,25 @@ pub struct CloudState {
     formers: Vec<ClusterId>,
     cluster_row: Cluster,
     gate: CloudGate,
-    /// The requests that `objection` has blocked, each with the error that the next `send` delivers
-    /// as its result.
+    /// The requests that `objection` has forbidden, each with an error. The next call of `send`
+    /// delivers that error as the request's result.
     stopped: Vec<(CloudRequest, Error)>,
     nodes: BTreeMap<NodeId, Arc<Node>>,
     clock: LedgerClock,
     /// Maps each node to its cloud instance. Removed nodes stay in the map, because their ENIs may
     /// still be attached.
     ///
-    /// This map and the next four are updated from the actor's mailbox, in step with the jobs. The
-    /// term's shared view is not used for them, because it may be ahead of the mailbox.
+    /// This map and the next four are updated from the same messages as the jobs, so they are
+    /// always consistent with the jobs. The leader's shared view of the ledger cannot replace them,
+    /// because it may already include changes that are still in this actor's mailbox.
     instances: BTreeMap<NodeId, InstanceId>,
     vswitches: BTreeMap<VSwitchId, CloudVSwitchId>,
     enis: BTreeMap<EniNumber, Arc<Eni>>,
     pools: BTreeMap<NodePoolId, Arc<NodePool>>,
     pool_of: BTreeMap<NodeId, NodePoolId>,
     conducting: BTreeMap<JobId, RunningJob>,
-    /// The notices that pods are waiting for a job, for jobs whose creation this actor has not
-    /// received yet.
+    /// Notices that pods are waiting for a cloud job. A notice can arrive before this actor has
+    /// learned of the job, and is kept here until then.
     early: BTreeMap<JobId, Urgent>,
     budget: Budget,
     describe_batch: DescribeBatch,
@@ -183,8 +188,8 @@ pub struct CloudState {
     inventories: Inventories,
     repairs: Repairs,
     types: Types,
-    /// The time at which to query the security groups of nodes that have none recorded. `None` if
-    /// no node lacks them.
+    /// The time of the next query for the security groups of nodes whose groups are not yet in the
+    /// ledger. `None` if there are no such nodes.
     groups_due_ms: Option<u64>,
     surveys: Surveys,
     machines: Machines,
@@ -203,13 +208,13 @@ pub struct CloudState {
 struct RunningJob {
     conductor: Conductor,
     lane: Lane,
-    /// The security groups of the job's ENI, if those groups or the ENI's vSwitch differ from the
-    /// pool's. Otherwise `None`.
+    /// The security groups of the job's ENI. Set only if the ENI differs from its node pool's
+    /// settings, in either its groups or its vSwitch.
     own_class: Option<Vec<SecurityGroup>>,
     /// The step and attempt for which a progress report has been proposed, but not yet applied.
     reporting: Option<(Step, u32)>,
-    /// Set if the last progress report was a rejection by the cloud. Holds the cause, the message,
-    /// and whether the account's ENI quota was the reason.
+    /// Set if the job's last progress report said that the cloud rejected a call. Holds the cause,
+    /// the message, and whether the account's ENI quota was the reason.
     refused: Option<(Cause, String, bool)>,
 }
 
@@ -225,9 +230,9 @@ impl Effect {
 // === impl CloudState ===
 
 impl CloudState {
-    /// Creates the state, and resumes all cloud jobs in the ledger, since an earlier leader may
-    /// already have made their calls. Periodic checks of the cloud are scheduled only if the
-    /// cluster uses ENIs.
+    /// Creates the state for a new leader. All cloud jobs in the ledger are treated as resumed,
+    /// because an earlier leader may already have made their calls. Periodic checks of the cloud
+    /// are scheduled only if the cluster uses ENIs.
     pub fn new(
         cluster: ClusterId,
         clock: LedgerClock,
@@ -277,8 +282,9 @@ impl CloudState {
         };
         state.resume(view, now_ms);
         if state.gate.may_be_behind(clock.ledger_ms(now_ms)) {
-            // After a recent recovery, pods wait for the first audit, so run it early. Still wait
-            // `SETTLE_MS`, because an earlier listing might lack the previous leader's changes.
+            // After a recent recovery, pods wait for the first audit, so run it early. However,
+            // wait at least `SETTLE_MS`. Before that, the cloud's listing might not show the
+            // previous leader's changes.
             state.audits.hasten(now_ms + SETTLE_MS);
         }
         state
@@ -313,8 +319,8 @@ impl CloudState {
         self.send(now_ms, troubles, out);
     }
 
-    /// Raises the priority of a job, including its queued calls, if pods were reported to be
-    /// waiting for it.
+    /// Raises the priority of a job and of its queued calls, if a notice has arrived that pods are
+    /// waiting for the job.
     fn hasten(&mut self, job: JobId) {
         let Some(conducting) = self.conducting.get_mut(&job) else {
             return;
@@ -336,8 +342,8 @@ impl CloudState {
         }
     }
 
-    /// Cancels the queued requests that only this job needs. The job receives no result for them,
-    /// so it must have ended or moved on to another step.
+    /// Cancels the queued requests that no other job needs. The job will receive no result for
+    /// them, so call this only after the job has ended or moved on to another step.
     fn withdraw(&mut self, job: JobId) {
         self.asked.retain(|ticket, request| {
             let is_wanted = request.is_wanted_without(job);
@@ -395,9 +401,11 @@ impl CloudState {
         );
     }
 
-    /// Publishes to the nodes' actors how far cloud calls are currently restricted. This level can
-    /// also change just because time passes. When it returns to normal, all nodes plan again, so
-    /// that they release the surplus that they kept meanwhile.
+    /// Tells the nodes' actors how strictly cloud calls are currently limited. This level can also
+    /// change just because time passes.
+    ///
+    /// While calls are limited, nodes keep their surplus addresses. So when the level returns to
+    /// normal, all nodes are told to recalculate their needs.
     fn tell_level(&self, troubles: &mut CloudErrors, out: &mut Vec<Effect>) {
         let (before, now) = (troubles.level(), self.budget.level());
         troubles.set_level(now);
@@ -416,8 +424,8 @@ impl CloudState {
         }
     }
 
-    /// Queues a request for the rate limiter. If the request is not allowed, it is set aside to be
-    /// failed with an error instead.
+    /// Queues a request for the rate limiter. If the request is forbidden, it is put in `stopped`
+    /// instead, and fails with an error later.
     fn ask(&mut self, request: CloudRequest, lane: Lane, owner: u64) {
         if let Some(why) = self.objection(&request) {
             let error = Error::of(request.call().action().name(), error::Cause::NotSent, why);
@@ -434,8 +442,9 @@ impl CloudState {
         self.asked.insert(ticket, request);
     }
 
-    /// Proposes to record an observation about the cloud in the ledger, if the cluster version
-    /// supports that. If the proposal is lost, the next audit repeats it.
+    /// Proposes a command that records an observation about the cloud in the ledger. Does nothing
+    /// if the cluster version is too old for that command. If the proposal is lost, the next audit
+    /// repeats it.
     fn note(&self, note: NoteCloud, out: &mut Vec<Effect>) {
         let command = Command::NoteCloud(note);
         if command.since() <= self.cluster_row.version {
@@ -461,8 +470,9 @@ impl CloudState {
         }
     }
 
-    /// Returns the summary from `observe`, extended with the call counts, the affected pods, and
-    /// the instances that block a take-over.
+    /// Returns the summary from `observe` with more details. It adds the call counts, the pods
+    /// affected by changes in the cloud, and the instances that prevent a recovered cluster from
+    /// taking control of its ENIs.
     pub fn look(&mut self) -> Observation {
         let mut observed = self.observe();
         observed.gate_blockers = self.gate_blockers();

@@ -1,9 +1,10 @@
-//! Decides which ENIs and addresses Berth automatically adopts from the cloud into the ledger, and
-//! builds the commands for that. This code does no I/O.
+//! Decides which ENIs and addresses Berth automatically adopts, that is, copies from the cloud into
+//! the ledger. It also builds the commands for that. This code does no I/O.
 //!
-//! A tag does not prove that an ENI belongs to this cluster, because a cluster restored from a
-//! backup shares its tag with the original. There are two valid proofs: the agent on the ENI's
-//! instance reports to this cluster, or this cluster has taken over all ENIs after its recovery.
+//! A tag does not prove that an ENI belongs to this cluster. A cluster that was restored from a
+//! backup has the same tag as the original. Either of these counts as proof:
+//! - The agent on the ENI's instance reports to this cluster.
+//! - This cluster has taken over all ENIs after its recovery.
 
 use super::{Audit, has_groups, is_worked_on};
 use crate::cloud::foreign_addresses;
@@ -23,13 +24,14 @@ use std::sync::Arc;
 pub struct Adoptions {
     /// The commands to propose. The ledger accepts them if they are applied in this order.
     pub commands: Vec<Command>,
-    /// Maps the ID of each ENI that cannot be adopted to the reason.
+    /// The reason why each ENI cannot be adopted, keyed by the ENI's cloud ID.
     pub refused: BTreeMap<String, String>,
     /// True if another audit should run soon, because it may be able to adopt more.
     pub is_pending: bool,
 }
 
-/// Returns the node that the ENI is attached to and in use on, if any.
+/// Returns the node that is using the ENI. Returns `None` unless the ENI is in use and attached to
+/// one of our nodes.
 fn node_of<'a>(ledger: &'a Ledger, eni: &CloudEni) -> Option<&'a Arc<Node>> {
     let instance = &eni
         .attachment
@@ -104,8 +106,9 @@ pub fn adoption(ledger: &Ledger, eni: &CloudEni) -> Result<AdoptEni, String> {
     })
 }
 
-/// Decides which of the audit's ENIs and addresses to adopt into the ledger. Each adoption is first
-/// tried on a copy of the ledger, so that a rejected one is reported instead of proposed.
+/// Decides which ENIs and addresses from the cloud's listing to add to the ledger. Each command is
+/// first tried on a copy of the ledger. If the copy rejects the command, the reason is reported and
+/// the command is not proposed.
 pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
     let mut found = Adoptions::default();
     if ledger.version() < OWNERS {
@@ -153,8 +156,8 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
         found.is_pending |= eni.addresses().any(is_in_a_job);
         let tried = adoption(ledger, &eni).and_then(|mut command| {
             // For a detached ENI, adopt only the primary address and the addresses of known claims.
-            // The others may belong to claims that a recovery lost, or to the original cluster if
-            // this one is a test restore.
+            // The other addresses may belong to claims that were lost in a recovery. If this
+            // cluster is a test restore, they may also belong to the original cluster.
             if is_kept && (may_hold_lost_claims(ledger, &eni) || !ledger.has_taken_over()) {
                 command
                     .addresses
@@ -184,8 +187,9 @@ fn may_hold_lost_claims(ledger: &Ledger, eni: &CloudEni) -> bool {
         .is_some_and(|began| !is_made_since(ledger, eni, began))
 }
 
-/// Returns true if the ENI's job tag matches a cloud job that this ledger may have run since its
-/// last recovery, or at any time if it had none.
+/// Returns true if the ENI may have been created by this ledger since its last recovery. The check
+/// uses the ENI's job tag, which holds the ID of the cloud job that created it. If there was no
+/// recovery, the ledger's whole history counts.
 pub(super) fn is_of_this_history(ledger: &Ledger, eni: &CloudEni) -> bool {
     is_made_since(
         ledger,
@@ -200,8 +204,9 @@ fn is_made_since(ledger: &Ledger, eni: &CloudEni, began: Revision) -> bool {
     jobs.contains(&job.unwrap_or(0))
 }
 
-/// Returns true if a recovered ledger should adopt this unknown ENI as a detached one. An ENI on a
-/// stopped instance qualifies too, because no pod can be running there.
+/// Decides whether to adopt an unused ENI that the ledger does not know after a recovery. If this
+/// returns true, the ENI is adopted as a detached ENI. An ENI on a stopped instance counts as
+/// unused too, because no pod can be running there.
 fn is_left_behind(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> bool {
     let uid = format!(".{:016x}", ledger.cluster_row().uid);
     let has_uid = eni
@@ -217,8 +222,9 @@ fn is_left_behind(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> bool {
         }
     };
     let has_claim = eni.addresses().any(|at| ledger.claim_with(at).is_some());
-    // An ENI without a claim's address is not adopted if this ledger created it since the recovery.
-    // The cleanup of orphaned ENIs deletes it instead.
+    // Always adopt an ENI that has the address of a claim. Skip any other ENI if it may hold lost
+    // claims, or if this ledger created it since the recovery. In the second case, the cleanup of
+    // orphaned ENIs deletes it.
     let is_wanted =
         has_claim || !may_hold_lost_claims(ledger, eni) && !is_of_this_history(ledger, eni);
     ledger.recovery().is_some()
@@ -228,8 +234,8 @@ fn is_left_behind(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> bool {
         && is_wanted
 }
 
-/// Returns the addresses that may belong to claims which a recovery has lost, each with the ENI
-/// that it is on.
+/// Returns the addresses that may belong to claims which were lost in a recovery. Each address is
+/// mapped to the ENI that has it.
 pub fn unknown_addresses<'a>(ledger: &Ledger, audit: &'a Audit) -> BTreeMap<IpAddr, &'a CloudEni> {
     let rows = rows_by_id(ledger);
     let mut unknown = BTreeMap::new();
@@ -243,8 +249,9 @@ pub fn unknown_addresses<'a>(ledger: &Ledger, audit: &'a Audit) -> BTreeMap<IpAd
     unknown
 }
 
-/// Returns commands that mark possibly lost claims' addresses as foreign (used outside Berth), if
-/// the ledger has them as free. No cloud job or new claim can then choose them.
+/// Protects addresses that may belong to claims which were lost in a recovery. If the ledger lists
+/// such an address as free, the returned commands mark it as foreign (used outside Berth). No cloud
+/// job or new claim can then choose it.
 fn withheld(ledger: &Ledger, audit: &Audit) -> Vec<Command> {
     let unknown = unknown_addresses(ledger, audit);
     let notes = ledger.vswitches().map(|row| NoteForeign {
@@ -287,9 +294,9 @@ impl Adoptions {
     }
 }
 
-/// Returns true if the ledger's row for an ENI lacks changes that were lost in a recovery. Always
-/// returns false if there was no recovery. A difference then comes from outside Berth, and is only
-/// reported.
+/// Returns true if the ledger's row for an ENI is out of date because changes were lost in a
+/// recovery. If there was no recovery, this always returns false. In that case any difference was
+/// caused outside Berth, and Berth only reports it.
 fn is_behind(ledger: &Ledger, audit: &Audit, row: &Eni, there: &CloudEni) -> bool {
     let Some(recovery) = ledger.recovery() else {
         return false;

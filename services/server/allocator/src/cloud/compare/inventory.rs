@@ -13,15 +13,16 @@ use std::collections::BTreeMap;
 /// The status that the cloud API reports for a stopped instance.
 pub(in crate::cloud) const STOPPED: &str = "Stopped";
 
-/// The cloud's latest descriptions of vSwitches, instances and security groups, by cloud ID. A
-/// value of `None` means that the cloud did not list the resource. A missing entry means that there
-/// is no answer yet.
+/// The cloud's latest descriptions of vSwitches, instances and security groups, keyed by cloud ID.
+/// A value of `None` means that the cloud did not list the resource. A missing entry means that the
+/// cloud has not answered yet.
 #[derive(Clone, Debug, Default)]
 pub struct Inventory {
     pub vswitches: BTreeMap<String, Option<CloudVSwitch>>,
     pub instances: BTreeMap<String, Option<Instance>>,
     pub groups: BTreeMap<String, Option<CloudGroup>>,
-    /// Maps each API action that Berth's credentials may not call to the cloud's error message.
+    /// The API actions that Berth's credentials are not allowed to call, each with the cloud's
+    /// error message.
     pub forbidden: BTreeMap<&'static str, String>,
 }
 
@@ -30,8 +31,8 @@ impl Inventory {
         matches!(self.instances.get(id.as_str()), Some(Some(instance)) if instance.status == STOPPED)
     }
 
-    /// Returns true if none of the nodes' instances is in this VPC. Returns false as long as no
-    /// instance's VPC is known.
+    /// Returns true if none of the nodes' instances is in this VPC. Returns false until the VPC of
+    /// at least one instance is known.
     fn has_no_node_in(&self, vpc: &VpcId) -> bool {
         let instances = self.instances.values().flatten();
         let mut vpcs = instances.filter_map(|one| one.vpc.as_ref()).peekable();
@@ -72,8 +73,8 @@ pub(super) fn bad_vswitches(ledger: &Ledger, audit: &Audit) -> BTreeMap<VSwitchI
         .collect()
 }
 
-/// Returns the security groups that PodNetworking rules and claims name. Each group is mapped to a
-/// description of one rule or claim that uses it.
+/// Returns the security groups that are used by PodNetworking rules or by claims. Each group is
+/// mapped to a description of one such rule or claim.
 pub(super) fn own_groups(ledger: &Ledger) -> BTreeMap<SecurityGroup, String> {
     let mut users = BTreeMap::new();
     for rule in ledger.pod_networkings() {
@@ -97,8 +98,8 @@ pub(super) fn own_groups(ledger: &Ledger) -> BTreeMap<SecurityGroup, String> {
 /// known.
 pub(super) fn group_problem(audit: &Audit, id: &SecurityGroup) -> Option<String> {
     let Some(there) = audit.inventory.groups.get(id.as_str())? else {
-        // The cloud did not list the group. It still exists if some ENI uses it, because Berth's
-        // credentials may just lack permission to see it.
+        // The cloud did not list the group, but Berth's credentials may just lack permission to see
+        // it. If some ENI uses the group, it must still exist.
         let mut used = audit.enis.iter().flat_map(|eni| &eni.security_groups);
         return used
             .all(|one| one.as_str() != id.as_str())
@@ -145,9 +146,9 @@ fn vswitch(audit: &Audit, row: &VSwitch) -> Option<Difference> {
     ))
 }
 
-/// Describes the mismatch between a vSwitch's subnet in the ledger and its CIDR in the cloud, if
-/// there is one. The subnet may also be just the last part of the cloud's CIDR, because that part
-/// has the same gateway.
+/// Compares a vSwitch's subnet in the ledger with its CIDR in the cloud, and describes any
+/// mismatch. It is no mismatch if the subnet covers only the end of the cloud's CIDR, because the
+/// gateway is then the same.
 fn misfit(here: Option<&Subnet>, there: Option<&String>) -> Option<String> {
     let here = here?;
     let Some(there) = there else {

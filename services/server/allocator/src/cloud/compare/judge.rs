@@ -16,10 +16,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The maximum number of affected pods that one audit reports. Each report becomes a Kubernetes
-/// event, and a larger number of them would have a common cause anyway.
+/// event. If even more pods are affected, they probably share a cause, so further events would not
+/// help.
 const HARMS_MAX: usize = 250;
 
-/// The conclusions from an audit of the cloud, on which Berth acts without an administrator.
+/// The result of comparing the cloud's ENIs with the ledger. It lists the problems that Berth
+/// handles automatically, without an administrator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Judged {
     pub drift: Drift,
@@ -28,8 +30,8 @@ pub struct Judged {
     /// attachment, if it is attached to one of our nodes. The list is empty during a recovery,
     /// because the nodes have not yet reported their pods.
     pub unused: Vec<(CloudEniId, Option<EniAttachment>)>,
-    /// The ENIs that should stay detached until their claims have a pod, but that a delayed API
-    /// call has attached to an instance.
+    /// The ENIs that a delayed API call has attached to an instance by mistake. Each of them should
+    /// stay detached until a pod uses its static address.
     pub astray: Vec<EniNumber>,
     /// The ENIs that have static addresses, but that the cloud would delete together with their
     /// instance.
@@ -39,12 +41,12 @@ pub struct Judged {
     /// The ENIs that already have the desired security groups in the cloud, while the ledger still
     /// records other groups.
     pub regrouped: Vec<(EniNumber, Vec<SecurityGroup>)>,
-    /// Replacement security groups for detached ENIs that still have a group which Berth no longer
-    /// uses. Such an ENI would prevent the old group from being deleted.
+    /// New security groups for detached ENIs. Each of these ENIs still has a group that Berth no
+    /// longer uses, which prevents that group from being deleted.
     pub detached_groups: BTreeMap<EniNumber, Vec<SecurityGroup>>,
     pub harms: Vec<Harm>,
-    /// The security groups that PodNetworking rules and claims name. The periodic inventory of
-    /// cloud resources must query these too.
+    /// The security groups that are used by PodNetworking rules or by claims. The periodic check of
+    /// cloud resources must query these groups too.
     pub own_groups: Vec<SecurityGroup>,
 }
 
@@ -150,8 +152,8 @@ fn detached_groups(ledger: &Ledger, drift: &Drift) -> BTreeMap<EniNumber, Vec<Se
 // === impl Judged ===
 
 impl Judged {
-    /// Records the consequence of one difference on an ENI. Only the ENI's first flaw is kept,
-    /// because the differences arrive with the worst one first.
+    /// Records what Berth must do about one difference between the cloud and the ledger. Only the
+    /// first flaw of each ENI is kept, because the differences arrive with the worst one first.
     fn note(&mut self, ledger: &Ledger, eni: &Eni, there: Option<&CloudEni>, found: &Difference) {
         let flaw = match (found.kind, there, found.address) {
             (Kind::Vanished, ..) => Flaw::Deleted,
@@ -221,11 +223,12 @@ fn unused(ledger: &Ledger, audit: &Audit) -> Vec<(CloudEniId, Option<EniAttachme
     unused.filter_map(|eni| removable(ledger, eni)).collect()
 }
 
-/// Returns the ID and attachment of an ENI that is missing from the ledger, if Berth may remove it.
+/// Decides whether Berth may remove an ENI that is missing from the ledger. If so, returns the
+/// ENI's ID and attachment.
 ///
-/// An attached ENI may be removed only from one of our nodes that has reported its pods, because
-/// the ledger does not know what runs on other instances. Kinds of ENIs that Berth never creates
-/// are not removed, whatever their tags.
+/// An attached ENI may be removed only if it is on one of our nodes, and that node has reported its
+/// pods. On any other instance, the ledger cannot tell whether the ENI is in use. Berth never
+/// removes a kind of ENI that it does not create, regardless of its tags.
 fn removable(ledger: &Ledger, eni: &CloudEni) -> Option<(CloudEniId, Option<EniAttachment>)> {
     let on = eni.attachment.clone();
     let is_ours = |on: &EniAttachment| {
@@ -240,8 +243,9 @@ fn removable(ledger: &Ledger, eni: &CloudEni) -> Option<(CloudEniId, Option<EniA
     }
 }
 
-/// Returns true if no pod uses the address, and it is not reserved for one. This also checks
-/// running pods that nodes reported after a restore, whose addresses may be outside every vSwitch.
+/// Returns true if the address is neither used by a pod nor reserved for one. This includes a check
+/// of the running pods that nodes reported after a restore. The addresses of those pods may be
+/// outside every known vSwitch.
 pub fn is_nobodys(ledger: &Ledger, at: IpAddr) -> bool {
     if ledger.strays_at(at).next().is_some() {
         return false;

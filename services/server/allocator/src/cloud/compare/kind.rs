@@ -21,8 +21,8 @@ pub enum Kind {
     Lost,
     /// An ENI has the wrong security groups.
     Groups,
-    /// Pods still use an ENI in a vSwitch that is not named by the node's pool, by a PodNetworking
-    /// rule or by the pods' claims.
+    /// Pods still use an ENI in a vSwitch that is no longer configured. Neither the node's pool,
+    /// nor a PodNetworking rule, nor the pods' claims refer to that vSwitch.
     Outdated,
     /// An ENI is missing from the ledger, and may belong to this cluster or to an earlier
     /// installation. See [`super::Audit::unowned`].
@@ -35,8 +35,8 @@ pub enum Kind {
     /// A node's instance no longer exists, or has a different type or zone than the node was
     /// registered with.
     Instance,
-    /// Berth's credentials may not make a call that the audit needs, so something could not be
-    /// checked.
+    /// Something could not be checked, because Berth's credentials do not permit an API call that
+    /// the audit needs.
     Unchecked,
 }
 

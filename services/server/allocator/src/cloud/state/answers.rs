@@ -150,9 +150,9 @@ impl CloudState {
         }
     }
 
-    /// Handles the result of proposing a job's progress report. A report that changed the ledger
-    /// has already arrived through `on_changed`. So if the job is still waiting here, the report
-    /// had no effect, and the job must try again.
+    /// Handles the ledger's answer to a job's progress report. If the report changed the ledger,
+    /// `on_changed` has already handled that change. So if the job is still waiting for its report
+    /// here, the report had no effect, and the job must try again.
     pub(crate) fn on_committed(
         &mut self,
         (job, committed): (JobId, &Committed),
@@ -183,8 +183,8 @@ fn heard(answer: &Result<Reply, Error>) -> Heard {
     }
 }
 
-/// Records whether the cloud API is usable at all with this server's configuration, such as its
-/// credentials, clock and endpoint. The latest conclusive result counts.
+/// Records whether this server's configuration (credentials, clock and endpoint) lets it use the
+/// cloud API at all. Each call that shows the answer overwrites the previous status.
 fn account(answer: &Result<Reply, Error>, troubles: &mut CloudErrors) {
     match answer {
         // These errors do not show whether the configuration works.

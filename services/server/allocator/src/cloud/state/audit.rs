@@ -1,6 +1,7 @@
-//! Runs the audit, which lists this cluster's ENIs in the cloud once a minute. It also tracks
-//! Berth's own recent changes, which a listing may not show yet, and when each ENI that is missing
-//! from the ledger was first seen.
+//! Runs the audit, which lists this cluster's ENIs in the cloud once a minute.
+//!
+//! This module also tracks Berth's own recent changes, because a listing may not show them yet. For
+//! each listed ENI that is missing from the ledger, it records when the ENI was first seen.
 
 use super::repairs::Repair;
 use super::{CloudRequest, CloudState, Effect, NOBODY};
@@ -23,9 +24,9 @@ use std::sync::Arc;
 const IN_OUTAGE_MS: u64 = 10_000;
 /// The interval between two audits after a recovery, while pods may be waiting for an audit.
 const AWAITED_MS: u64 = 2_000;
-/// The maximum number of values of the cluster tag that an audit queries one by one. Each rebuild
-/// of the ledger adds two values, and each value costs a call. With more values, the audit lists
-/// all ENIs of the region instead.
+/// The maximum number of cluster tag values that an audit queries one by one. Each value costs one
+/// API call, and each rebuild of the ledger adds two values. If there are more values than this,
+/// the audit lists all ENIs of the region instead.
 const OWNERS_MAX: usize = 6;
 
 /// Returns a query for all ENIs whose cluster tag has the value `owner`.
@@ -41,8 +42,9 @@ fn of_cluster(owner: &str) -> DescribeNetworkInterfaces {
 pub(super) struct Audits {
     next_ms: u64,
     is_out: bool,
-    /// The ENIs that Berth has changed recently. This map and the next four give the monotonic time
-    /// until which a listing may not show the change.
+    /// The ENIs that Berth has changed recently. The cloud's listings can lag behind such changes.
+    /// In this map and the next four, each value is the monotonic time until which a listing may be
+    /// stale.
     touched: BTreeMap<EniNumber, u64>,
     tagged: BTreeMap<EniNumber, u64>,
     moved: BTreeMap<IpAddr, u64>,
@@ -108,8 +110,8 @@ impl Audits {
             .extend(job.addresses.iter().map(|at| (*at, until_ms)));
     }
 
-    /// Records that an ENI was removed from the ledger, so that a stale listing which still shows
-    /// it does not get it adopted again.
+    /// Records that an ENI was removed from the ledger. A stale listing may still show the ENI, and
+    /// this record prevents Berth from adopting it again.
     pub fn forget(&mut self, row: &Eni, until_ms: u64) {
         self.forgotten
             .extend(row.id.as_ref().map(|id| (id.to_string(), until_ms)));
@@ -140,9 +142,9 @@ impl Audits {
         self.orphans.contains_key(eni)
     }
 
-    /// Stores the affected pods and failed adoptions from an audit's outcome, and returns the
-    /// resources that new pods must avoid. An ENI that Berth has changed since the audit began
-    /// keeps its state from `before`.
+    /// Stores the affected pods and the failed adoptions that an audit found. Returns the resources
+    /// that new pods must avoid. If Berth has changed an ENI since the audit began, the audit's
+    /// result for it is stale, so its entry from `before` is kept.
     pub fn accept(&mut self, judged: &Judged, before: &Drift) -> Drift {
         self.harms.clone_from(&judged.harms);
         self.refused.clone_from(&judged.adoptions.refused);
@@ -168,7 +170,8 @@ impl Audits {
             .collect()
     }
 
-    /// Forgets the recent changes that a listing which began at `began_ms` is certain to show.
+    /// Forgets the recent changes that are old enough to appear in any listing that began at
+    /// `began_ms`.
     fn settle(&mut self, began_ms: u64) {
         self.touched.retain(|_, until_ms| *until_ms >= began_ms);
         self.tagged.retain(|_, until_ms| *until_ms >= began_ms);
@@ -186,8 +189,8 @@ impl Audits {
         self.is_out = false;
     }
 
-    /// Schedules an audit soon, to detect the end of a cloud outage. No other call may detect it,
-    /// because pods are kept from being scheduled during an outage.
+    /// Schedules an audit soon, to detect the end of a cloud outage. Pods are not scheduled during
+    /// an outage, so the audit may be the only call that is made.
     pub fn probe_soon(&mut self, now_ms: u64) {
         if self.next_ms < u64::MAX {
             self.next_ms = self.next_ms.min(now_ms + IN_OUTAGE_MS);
@@ -200,9 +203,9 @@ impl Audits {
 impl CloudState {
     /// Starts an audit if one is due.
     ///
-    /// At the `Careful` level, the audit is skipped unless pods are waiting for it. At the level
-    /// that allows only probe calls, it runs as such a probe, because there may be no other call to
-    /// show that the cloud has recovered.
+    /// At the rate limiter's `Careful` level, the audit is skipped unless pods are waiting for it.
+    /// At the strictest level, the limiter allows only occasional probe calls. The audit then runs
+    /// as a probe, because there may be no other call to show that the cloud has recovered.
     pub(super) fn audit(&mut self, now_ms: u64, troubles: &CloudErrors) {
         let is_awaited = self.gate.may_be_behind(self.clock.ledger_ms(now_ms))
             && troubles
@@ -238,9 +241,9 @@ impl CloudState {
         self.ask(CloudRequest::Audit(auditing), Lane::Look, NOBODY);
     }
 
-    /// Records which ENIs from before a recovery the audit could not check yet, and makes the nodes
-    /// plan again if that has changed. After a recovery, nodes wait until an audit has compared
-    /// their ENIs with the ledger.
+    /// After a recovery, a node waits until an audit has compared its old ENIs with the ledger.
+    /// This method records which of those ENIs are still unchecked. If that set has changed, it
+    /// makes the nodes recalculate their needs.
     pub(super) fn note_audited(
         &self,
         now_ms: u64,
@@ -269,9 +272,10 @@ impl CloudState {
         troubles.unaudited = left;
     }
 
-    /// Continues an audit after the last page of a query. It first queries the remaining tag
-    /// values, then the ledger's unlisted ENIs by ID (100 at a time), and finally evaluates the
-    /// result.
+    /// Continues an audit after the last page of a query. The audit has three stages:
+    /// 1. Query the remaining values of the cluster tag.
+    /// 2. Query by ID the ENIs that are in the ledger but were not listed, 100 at a time.
+    /// 3. Evaluate the result.
     pub(super) fn audited(
         &mut self,
         mut auditing: Auditing,
@@ -334,8 +338,8 @@ impl CloudState {
         auditing.enis.extend(page.items);
     }
 
-    /// Removes duplicates and ENIs that do not certainly belong to this cluster from `enis`.
-    /// Returns those of the removed ENIs that might belong to it.
+    /// Keeps only the ENIs in `enis` that certainly belong to this cluster, without duplicates.
+    /// Returns the removed ENIs that might belong to this cluster.
     fn sort_out(&self, enis: &mut Vec<CloudEni>) -> Vec<CloudEni> {
         let (known, mut seen) = (self.known_ids(), BTreeSet::new());
         enis.retain(|eni| seen.insert(eni.id.clone()));
@@ -347,9 +351,9 @@ impl CloudState {
             .collect()
     }
 
-    /// Schedules a tag update for ENIs whose cluster tag lacks the ledger's uid. With the uid in
-    /// the tag, another cluster that has the same ID and runs an older release leaves these ENIs
-    /// alone.
+    /// Schedules a tag update for each ENI whose cluster tag lacks the ledger's unique ID (uid).
+    /// Another cluster may have the same cluster ID and run an older release of Berth. Once the tag
+    /// includes the uid, that cluster leaves the ENI alone.
     fn mark(&mut self, shown: &[CloudEni]) {
         let old = shown.iter().filter(|eni| {
             self.cluster_row.uid != 0 && self.has_our_tag(eni) && !self.has_our_uid(eni)
@@ -417,8 +421,9 @@ impl CloudState {
         self.send(now_ms, troubles, out);
     }
 
-    /// Returns the listed ENIs that are not in the ledger, not being created by a job, and not
-    /// recently removed. Each comes with the time at which it was first seen.
+    /// Returns the orphans: the listed ENIs that are missing from the ledger. ENIs that a job is
+    /// still creating, or that were recently removed, do not count. Each orphan comes with the time
+    /// at which it was first seen.
     fn orphans(&self, auditing: &Auditing) -> BTreeMap<CloudEniId, u64> {
         let known = self.known_ids();
         let is_known = |eni: &CloudEni| {
