@@ -1,9 +1,9 @@
-//! Delays detaching an ENI with static addresses from a removed node's instance, if that instance
-//! may be hung.
+//! Delays detaching an ENI from the instance of a removed node, if the ENI has static addresses and
+//! the instance may be hung.
 //!
-//! A detach needs the cooperation of the instance's operating system, and the cloud unassigns no
-//! address until the detach ends. As long as no detach has started, the addresses can still be
-//! moved to other ENIs.
+//! A detach needs the cooperation of the instance's operating system, so it can get stuck on a hung
+//! instance. The cloud unassigns no address until the detach ends. Before the detach starts, the
+//! addresses can still be moved to other ENIs.
 
 use super::CloudState;
 use crate::term::LedgerView;
@@ -18,17 +18,18 @@ pub(super) const MAY_HANG: &str = "the ENI's node was removed, and its instance 
 
 #[derive(Debug, Default)]
 pub(super) struct Departures {
-    /// The nodes that this leader has seen being removed without any sign that their instance is
-    /// hung.
+    /// The nodes that were removed during this leader's term, and whose instances showed no sign of
+    /// being hung.
     orderly: BTreeSet<NodeId>,
-    /// The delayed detach jobs that may proceed, because they cannot block a static address from
-    /// moving.
+    /// The delayed detach jobs that may now proceed, because they can no longer prevent a static
+    /// address from moving.
     harmless: BTreeSet<JobId>,
 }
 
 impl Departures {
-    /// Records whether a node's removal was orderly. A node with an agent may be hung if its
-    /// session had expired, or if the removal ended a static pod that was still on it.
+    /// Records whether a node was removed in an orderly way. If not, its instance may be hung.
+    /// There are two signs of that: the agent's session had expired, or the node still had a pod
+    /// with a static address.
     pub fn note_removal(&mut self, id: NodeId, changes: &[Change]) {
         let session = changes.iter().find_map(|change| match change {
             Change::Session {
@@ -82,9 +83,9 @@ impl CloudState {
             && self.silent_instance(conductor).is_some()
     }
 
-    /// Finds the delayed detach jobs that may now proceed: no static address is left to move, or
-    /// the instance's agent is back. The first condition stays true, because no static address is
-    /// added to an ENI that is being detached.
+    /// Finds the delayed detach jobs that may now proceed. A job may proceed if its ENI has no
+    /// static address left to move, or if the instance's agent is back. The first condition cannot
+    /// become false again, because no static address is added to an ENI that is being detached.
     pub(crate) fn review_detaches(&mut self, view: &LedgerView) {
         let is_harmless = |conductor: &Conductor| {
             let instance = self.silent_instance(conductor)?;
@@ -106,7 +107,8 @@ impl CloudState {
 }
 
 /// Returns true if the ENI has a static address that can still be moved to another ENI. The primary
-/// address does not count, because it can only move with its ENI, which requires the detach.
+/// address does not count. It can only move together with its ENI, and for that the ENI must be
+/// detached.
 fn has_movable_claim(eni: &Eni, view: &LedgerView) -> bool {
     let mut parked = view.standing_on(NO_NODE);
     parked.any(|(claim, on)| eni.id.as_ref() == Some(on) && !claim.addresses.contains(&eni.primary))

@@ -1,8 +1,8 @@
-//! The check that every modifying cloud API call must pass before it is sent.
+//! The gate: a check that every modifying cloud API call must pass before it is sent.
 //!
-//! After a recovery, this gate allows changes only for nodes that have reported, because the
-//! original cluster may still be using the other ENIs. This module also collects the evidence for
-//! opening the gate to all ENIs.
+//! After a recovery from a backup, the original cluster may still be running and using its ENIs.
+//! The gate therefore allows changes only for nodes whose agents have reported to this cluster.
+//! This module also decides when it is safe to open the gate for all ENIs.
 
 use super::departures::MAY_HANG;
 use super::inventory::{IDS_PER_CALL, Others};
@@ -16,8 +16,8 @@ use berth_domain::ledger::CloudGate;
 use berth_domain::row::{Change, Job, NO_NODE, Step, Work};
 use std::collections::BTreeSet;
 
-/// The delay between a node's report and the audit that it triggers, so that reports within this
-/// time share one audit.
+/// The delay between a node's first report after a recovery and the audit that this triggers. All
+/// nodes that report within this time share one audit.
 const GATHER_MS: u64 = 2_000;
 const ELSEWHERE: &str = "the ENI is attached to another instance, not to its node, and may be in use there, so Berth does not change it; \
     if that instance does not need it, detach it in the cloud console";
@@ -54,8 +54,8 @@ impl CloudState {
         (!is_allowed).then_some(CloudGate::CLOSED)
     }
 
-    /// Returns true if the cloud is throttling the assignment of a static address. That address is
-    /// on no ENI meanwhile, so any resource in the VPC could take it.
+    /// Returns true if the cloud is throttling a call that assigns a static address. Until that
+    /// call succeeds, the address is on no ENI, so any resource in the VPC could take it.
     fn are_arrivals_throttled(&self) -> bool {
         self.conducting.values().any(|running| {
             let job = running.conductor.job();
@@ -71,8 +71,8 @@ impl CloudState {
         self.instances.get(&job.node).cloned().or_else(last)
     }
 
-    /// Returns true if the job's next call would take an ENI or addresses from a different instance
-    /// than the job expects.
+    /// Returns true if the job's next call would detach the ENI or unassign its addresses, but the
+    /// ENI is attached to an unexpected instance.
     fn takes_from_another(&self, conductor: &Conductor) -> bool {
         let job = conductor.job();
         let takes = matches!(
@@ -90,15 +90,16 @@ impl CloudState {
             return false;
         }
         if self.gate.inherits(job.eni) {
-            // The ENI dates from before a recovery. If the ledger has it as detached, it may have
-            // been attached to another node since the backup. Allow the call only in that case, and
-            // only if that node has reported, which shows that no pod uses the ENI.
+            // The ENI is older than the last recovery, so the ledger may be out of date. An ENI
+            // that the ledger lists as detached may have been attached to a node since the backup.
+            // Allow the call only for such an ENI, and only if that node has reported its pods. The
+            // report shows that no pod uses the ENI.
             return job.node != NO_NODE
                 || job.from.is_some()
                 || !self.reported_instances().contains(seen);
         }
-        // Allow moving a claim's dedicated ENI away from any of our nodes, because one of our own
-        // delayed attach calls may have put it there.
+        // If the ENI is dedicated to a claim, allow moving it away from any of our nodes. One of
+        // our own delayed attach calls may have put it there.
         let is_astray = job.work == Work::MoveEni
             && job.claim.is_some()
             && self.instances.values().any(|id| id == seen);
@@ -140,11 +141,12 @@ impl CloudState {
         carriers.filter(|id| !reported.contains(id)).collect()
     }
 
-    /// Returns the unreported instances that may still be running, and so keep a recovered cluster
-    /// from taking over all ENIs. Returns `None` if the gate is open, or no audit has finished yet.
+    /// Returns the instances that prevent a recovered cluster from taking control of all its ENIs.
+    /// These instances may still be running, but their agents have not reported. Returns `None` if
+    /// the gate is already open, or if no audit has finished yet.
     ///
-    /// An instance that the cloud does not list counts as running, because a released instance
-    /// would have no ENI attached.
+    /// An instance that the cloud does not list counts as running. It still has an ENI attached, so
+    /// it cannot have been released.
     pub(super) fn gate_blockers(&self) -> Option<Vec<InstanceId>> {
         self.audits.last().filter(|_| self.gate.is_closed())?;
         let may_run = |id: &&InstanceId| !self.inventories.known.is_stopped(id);
@@ -157,8 +159,10 @@ impl CloudState {
         )
     }
 
-    /// Queries whether the unreported instances that have this cluster's ENIs are still running. If
-    /// there are none, it proposes to take over all ENIs. Called after each audit.
+    /// Called after each audit while the cluster is recovering control of its ENIs. Some instances
+    /// may have ENIs of this cluster although their agents have not reported. This method asks the
+    /// cloud whether those instances are still running. If there are no such instances, it proposes
+    /// to take control of all ENIs.
     pub(super) fn check_carriers(&mut self, out: &mut Vec<Effect>) {
         if !self.gate.is_closed() || self.gate.reported().is_empty() {
             return;

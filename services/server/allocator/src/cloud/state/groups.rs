@@ -1,6 +1,6 @@
 //! Copies each instance's security groups into the ledger, for nodes whose pool specifies no
-//! groups. The periodic inventory refreshes them once a minute. Nodes without any recorded groups
-//! cannot wait that long, so they are queried separately.
+//! groups. The periodic inventory of cloud resources refreshes the groups once a minute. A node
+//! with no recorded groups cannot wait that long, so its instance is queried separately.
 
 use super::inventory::{IDS_PER_CALL, Others};
 use super::{CloudRequest, CloudState, Effect};
@@ -12,7 +12,7 @@ use berth_domain::id::{JobId, SecurityGroup};
 use berth_domain::row::Node;
 use std::collections::BTreeMap;
 
-/// The interval between queries for the security groups of nodes that still have none recorded.
+/// How often to repeat the query for the security groups of nodes that have none in the ledger yet.
 const RETRY_MS: u64 = 3_000;
 
 // === impl CloudState ===
@@ -51,9 +51,9 @@ impl CloudState {
         }
     }
 
-    /// Proposes to update each node's recorded security groups if its instance now has different
-    /// ones. An existing record is kept up to date even while the pool specifies its own groups,
-    /// because those may be removed again.
+    /// Proposes to update a node's security groups in the ledger if its instance now has different
+    /// groups. Once recorded, a node's groups are kept up to date even while its pool specifies
+    /// groups of its own. They are needed again if the pool's groups are removed.
     pub(super) fn note_groups(&self, shown: &[Instance], out: &mut Vec<Effect>) {
         let shown: BTreeMap<_, _> = shown.iter().map(|one| (one.id.as_str(), one)).collect();
         let nodes = self.nodes.values();

@@ -1,6 +1,6 @@
-//! Takes the inventory: once a minute, it queries vSwitches, security groups, instances, and ENIs
-//! that Berth does not manage. From these it records how many ENIs and addresses each node can
-//! really use.
+//! Takes the inventory of cloud resources once a minute. It queries vSwitches, security groups,
+//! instances, and the ENIs that Berth does not manage. From the results it records how many ENIs
+//! and addresses each node can really use.
 
 use super::{CloudRequest, CloudState, Effect, NOBODY};
 use crate::capacity::InstanceTypes;
@@ -34,7 +34,7 @@ pub(super) struct Inventories {
     /// The VPCs whose ENIs have already been requested in this round.
     listed: BTreeSet<VpcId>,
     types: InstanceTypes,
-    /// The security groups that PodNetworking rules and claims named at the last audit.
+    /// The security groups that PodNetworking rules and claims used at the time of the last audit.
     own_groups: Vec<SecurityGroup>,
 }
 
@@ -62,9 +62,9 @@ impl Inventories {
         }
     }
 
-    /// Returns the ENI slots and addresses per ENI that the node can really use, allowing for
-    /// unmanaged ENIs and a resized instance. Returns `None` if the instance's ENIs have not been
-    /// listed yet.
+    /// Returns how many ENI slots, and how many addresses per ENI, the node can really use. The
+    /// numbers are lower than registered if the instance has ENIs that Berth does not manage, or
+    /// was resized. Returns `None` if the instance's ENIs have not been listed yet.
     fn room(&self, node: &Node) -> Option<Room> {
         let others = self.others.get(node.identity.as_str())?.len() as u32; // an instance's ENIs
         let there = self
@@ -117,8 +117,9 @@ impl CloudState {
             .pool_of
             .keys()
             .filter_map(|node| self.instances.get(node));
-        // After a take-over, also query every instance that has one of our ENIs. The audit needs
-        // their status, because it adopts the ENIs of stopped instances.
+        // If this cluster has taken control of its ENIs after a recovery, also query every instance
+        // that has one of them. The audit adopts the ENIs of stopped instances, so it needs to know
+        // which instances are stopped.
         let own = self.audits.last().into_iter().flat_map(|(_, enis)| enis);
         let carriers = own
             .chain(&self.audits.unowned)
@@ -255,9 +256,9 @@ impl CloudState {
         }
     }
 
-    /// Handles one page of an ENI listing. After the last page, it updates each listed node's count
-    /// of unmanaged ENIs. Every instance that the query covers appears in the listing, because each
-    /// has a primary ENI.
+    /// Handles one page of an ENI listing. After the last page, it updates the count of unmanaged
+    /// ENIs for each node in the listing. No node in the query's scope can be missed, because every
+    /// instance has at least a primary ENI.
     fn on_enis_listed(
         &mut self,
         mut filter: DescribeNetworkInterfaces,

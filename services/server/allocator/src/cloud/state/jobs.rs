@@ -1,5 +1,5 @@
-//! Advances a cloud job. The job's state machine (conductor) decides the next action, and this
-//! module queues the API call or proposes the progress report.
+//! Advances a cloud job. The job's state machine, the `Conductor`, decides the next action. This
+//! module then queues the API call, or proposes the progress report to the ledger.
 
 use super::{CloudRequest, CloudState, Effect, RunningJob};
 use crate::cloud::describe_batch::Urgency;
@@ -74,9 +74,10 @@ impl CloudState {
 // === impl RunningJob ===
 
 impl RunningJob {
-    /// Returns the job's default priority, which applies until pods are reported to be waiting for
-    /// it. A job for a static address has a high priority whether it adds or removes the address,
-    /// because a pod may be waiting. Other jobs that release resources have a low priority.
+    /// Returns the job's default priority, which applies until a notice arrives that pods are
+    /// waiting for the job. A job that adds or removes a static address has a high priority,
+    /// because a pod may be waiting for that address. Other jobs that release resources have a low
+    /// priority.
     pub(super) fn lane(job: &Job) -> Lane {
         match job.work {
             _ if job.claim.is_some() => Lane::StaticMove,
@@ -87,8 +88,9 @@ impl RunningJob {
         }
     }
 
-    /// Returns the job's priority once pods are waiting for it. If such a job removes an ENI or an
-    /// address, a static address is being moved elsewhere.
+    /// Returns the priority of a job that pods are waiting for. A pod waits for a job that removes
+    /// an ENI or an address only if a static address is moving. Such a job therefore gets the
+    /// priority of a static move.
     pub(super) fn urgent_lane(job: &Job) -> Lane {
         match job.work {
             Work::CreateEni | Work::Assign if job.claim.is_none() => Lane::WaitingPod,

@@ -1,6 +1,6 @@
-//! Polls the cloud for whether a node's instance is stopped, while a pod waits for a static address
-//! that a pod on that node still holds. A stopped instance proves that the old pod is gone,
-//! whatever the node last reported.
+//! Polls the cloud to find out whether a node's instance has stopped. This is needed when a new pod
+//! waits for a static address that an old pod on that node still holds. A stopped instance proves
+//! that the old pod is gone, regardless of what the node last reported.
 
 use super::{CloudRequest, CloudState, Effect, NOBODY};
 use crate::cloud::compare::STOPPED;
@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The interval between two queries for the status of instances.
 const EVERY_MS: u64 = 3_000;
-/// How long an instance is still polled after the last request for it. The request is repeated
-/// every second while a pod is waiting.
+/// Polling of an instance stops if nobody has requested it for this long. A waiting pod causes a
+/// new request every second.
 const WAITS_MS: u64 = 10_000;
 /// The maximum number of instances in one call (the ECS API's limit for `InstanceIds`).
 const INSTANCES_PER_CALL: usize = 100;
@@ -32,7 +32,7 @@ pub(super) struct Machines {
 #[derive(Clone, Copy, Debug)]
 struct Waits {
     /// The time at which polling was first requested. Queries that began earlier are ignored,
-    /// because they may show the instance as it was before the pod got the address.
+    /// because they may show a state from before the old pod got its address.
     since_ms: u64,
     /// The time at which polling was last requested.
     heard_ms: u64,
@@ -41,8 +41,8 @@ struct Waits {
     off: Option<Off>,
 }
 
-/// A period in which every query showed an instance as stopped or missing. It is given by the
-/// monotonic start times of the first and last query.
+/// A period in which every query showed an instance as stopped or missing. Its bounds are the
+/// monotonic times at which the first and the last of these queries began.
 #[derive(Clone, Copy, Debug)]
 struct Off {
     first_ms: u64,
@@ -76,8 +76,8 @@ impl CloudState {
         self.ask(CloudRequest::Call(Box::new(ask)), Lane::Look, NOBODY);
     }
 
-    /// Starts or continues polling the instance of `bind`, because another pod is waiting for the
-    /// static address that it holds.
+    /// Starts or continues polling the instance of an old pod, identified by `bind`. Another pod is
+    /// waiting for the static address that the old pod holds.
     pub(crate) fn on_awaited(
         &mut self,
         bind: Holder,
@@ -153,9 +153,11 @@ impl CloudState {
         self.tell_off(troubles);
     }
 
-    /// Publishes the address holders whose instances are proven to be off. The cloud's answers may
-    /// be stale, so an instance must have been seen off for at least `SETTLE_MS`. Only then is it
-    /// certain to have been off after the pod got the address.
+    /// Publishes which holders of static addresses are on instances that have certainly stopped.
+    ///
+    /// The cloud's answers may be stale, so one answer could describe a time before the pod got its
+    /// address. An instance therefore counts as stopped only after it has been seen off for at
+    /// least `SETTLE_MS`.
     fn tell_off(&self, troubles: &mut CloudErrors) {
         let is_proven = |(bind, waits): &(&Holder, &Waits)| {
             let has_lasted = |off: &Off| off.last_ms >= off.first_ms + SETTLE_MS;
@@ -166,9 +168,11 @@ impl CloudState {
         troubles.set_off(proven.map(|(bind, _)| *bind).collect());
     }
 
-    /// Returns true if an audit that began at or after `since_ms` found none of our ENIs on the
-    /// node's instance. This distinguishes a released instance from one that Berth's credentials
-    /// may not see, which would still have its ENIs.
+    /// Returns true if the last audit began at or after `since_ms`, and found none of our ENIs on
+    /// the node's instance.
+    ///
+    /// An instance can be missing from the cloud's list for two reasons: it was released, or
+    /// Berth's credentials may not see it. In the second case, its ENIs would still be attached.
     fn has_no_enis(&self, node: NodeId, since_ms: u64) -> bool {
         let instance = self.instances.get(&node);
         let is_on = |eni: &Eni| eni.attachment.as_ref().map(|on| &on.instance) == instance;

@@ -10,8 +10,8 @@ use berth_cloud::call::ADDRESSES_PER_CALL;
 use berth_domain::row::Step;
 
 impl CloudState {
-    /// Takes a request that the rate limiter has just allowed, and merges into it the queued
-    /// unassign requests for the same ENI that fit into one call.
+    /// Merges other queued unassign requests into `request`, which the rate limiter has just
+    /// allowed. Only requests for the same ENI are merged, and only as many as fit into one call.
     pub(super) fn merged(&mut self, request: CloudRequest) -> CloudRequest {
         let Some(mut call) = mergeable(&request).cloned() else {
             return request;

@@ -27,8 +27,8 @@ impl CloudState {
                 .conductor
                 .stuck_detach(now_ms)
                 .map(|(on, _)| on.clone());
-            // If a call's outcome is unknown, the job may have to wait until that call can no
-            // longer take effect. Measure the delay from the end of that wait.
+            // After a call with an unknown outcome, the job may have to wait in case that call
+            // still takes effect. That wait is expected, so measure the delay from its end.
             let is_late = ledger_ms >= job.doubt_until_ms.unwrap_or(job.began_ms) + STUCK_MS;
             (is_late || stuck_on.is_some()).then(|| SlowJob {
                 job: Arc::clone(job),

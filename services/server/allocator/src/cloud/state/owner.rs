@@ -14,7 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 impl CloudState {
     /// Proposes to give the ledger its unique ID (uid), if it has none yet. The uid is a hash of
-    /// the ledger's history, so this waits for the first vSwitch. From then on, the history has
+    /// the ledger's history, so that history must first differ from every other cluster's. This
+    /// method therefore waits until the first vSwitch exists. By then, the history contains
     /// timestamps and request IDs that are unique to this cluster.
     pub(super) fn identify(&self, out: &mut Vec<Effect>) {
         if self.cluster_row.uid == 0 && !self.vswitches.is_empty() {
@@ -44,9 +45,9 @@ impl CloudState {
         tags
     }
 
-    /// Returns true if the ENI's cluster tag contains one of this cluster's IDs or its uid, or is
-    /// that of an earlier installation. For an ENI that is in the ledger, this is sufficient proof
-    /// of ownership.
+    /// Returns true if the ENI's cluster tag matches this cluster. The tag matches if it contains a
+    /// current or former cluster ID, contains the ledger's unique ID, or comes from an earlier
+    /// installation. For an ENI that is in the ledger, this is sufficient proof of ownership.
     pub(super) fn has_our_tag(&self, eni: &Eni) -> bool {
         let Some(tag) = eni.tags.get(TAG_CLUSTER) else {
             return false;
@@ -63,8 +64,8 @@ impl CloudState {
         self.cluster_row.uid != 0 && self.ids().any(is_owner)
     }
 
-    /// Returns true if the ENI's cluster tag is just this cluster's ID without the uid, as older
-    /// releases wrote it.
+    /// Returns true if the ENI's cluster tag has the old format: just the cluster ID, without the
+    /// ledger's unique ID.
     pub(super) fn has_bare_id(&self, eni: &Eni) -> bool {
         let tag = eni.tags.get(TAG_CLUSTER).map(String::as_str);
         self.ids().any(|id| tag == Some(id.as_str()))
@@ -81,9 +82,9 @@ impl CloudState {
             .any(|node| on == Some(node.identity.as_str()))
     }
 
-    /// Returns true if an ENI that is missing from the ledger belongs to this cluster. A tag
-    /// without the uid is proof only if the ENI is or was seen on one of our nodes, or one of our
-    /// jobs created it.
+    /// Decides whether an ENI that is missing from the ledger belongs to this cluster. A tag with
+    /// the ledger's unique ID proves that it does. A tag with only the cluster ID needs more
+    /// evidence: the ENI must have been seen on one of our nodes, or created by one of our jobs.
     pub(super) fn is_of_cluster(&self, eni: &Eni) -> bool {
         self.has_our_uid(eni)
             || self.has_bare_id(eni)
@@ -98,9 +99,9 @@ impl CloudState {
         self.has_our_tag(eni) && (self.is_in_a_vswitch(eni) || self.is_on_a_node(eni))
     }
 
-    /// Returns true if the ENI is missing from the ledger only temporarily, because the listing is
-    /// stale or the job that created it has not reported yet. The addresses of any other unknown
-    /// ENI are kept from pods.
+    /// Returns true if the ENI is missing from the ledger only temporarily. Either the listing is
+    /// stale, or the job that created the ENI has not reported it yet. If an unknown ENI fails this
+    /// check, Berth does not give its addresses to pods.
     pub(super) fn is_in_passing(&self, eni: &Eni) -> bool {
         let is_current =
             || eni.tags.get(TAG_CLUSTER) == Some(&self.cluster_row.cloud_owner(&self.cluster));
@@ -110,11 +111,12 @@ impl CloudState {
                 || is_current() && !self.audits.is_orphan(&eni.id))
     }
 
-    /// Collects the cluster tag values of earlier installations from `enis`, so that audits query
-    /// them too. The cloud only finds a tag by its exact value.
+    /// Searches `enis` for cluster tag values of earlier Berth installations, so that audits can
+    /// query those values too. This is needed because the cloud can only search for the exact value
+    /// of a tag.
     ///
-    /// An earlier installation may have had any cluster ID. Its tag is then recognized on an
-    /// unknown ENI that is both on one of our nodes and in one of our vSwitches.
+    /// An earlier installation may have had any cluster ID. So any cluster tag counts if its ENI is
+    /// missing from the ledger, is attached to one of our nodes, and is in one of our vSwitches.
     pub(super) fn learn_owners(&mut self, enis: &[Eni]) {
         let is_unknown = |eni: &Eni| {
             let mut ids = self.enis.values().filter_map(|row| row.id.as_ref());
@@ -140,8 +142,9 @@ impl CloudState {
         }
     }
 
-    /// Marks the addresses of ENIs that are missing from the ledger as foreign, so that new pods
-    /// and claims do not get them. This avoids waiting for the next scan of the vSwitch.
+    /// Marks addresses as foreign (used outside Berth) if they are on ENIs that are missing from
+    /// the ledger. New pods and claims then cannot get them. The next scan of the vSwitch would do
+    /// the same, but later.
     pub(super) fn withhold_unknown(
         &mut self,
         shown: &[Eni],

@@ -27,9 +27,9 @@ fn begin(plan: Plan) -> Effect {
 // === impl CloudState ===
 
 impl CloudState {
-    /// Schedules the repairs and audits that a ledger change calls for, and discards audit results
-    /// that it makes obsolete. The caller must first apply the change to the maps of ENIs and
-    /// pools.
+    /// Reacts to one change of the ledger. It schedules any repairs and audits that are now needed,
+    /// and discards audit results that are now obsolete. The caller must first apply the change to
+    /// the maps of ENIs and pools.
     pub(super) fn reconcile(
         &mut self,
         change: &Change,
@@ -93,8 +93,8 @@ impl CloudState {
                 }
                 troubles.outdated.remove(number);
                 if let Some(row) = after {
-                    // Allow a new ENI some time to show its tags, because an import tags its ENIs
-                    // only after it has stored them in the ledger.
+                    // Give a new ENI some time before its tags are checked. An import stores its
+                    // ENIs in the ledger first, and tags them afterwards.
                     if let (None, Some(id)) = (before, &row.id) {
                         self.audits.tagged(*number, now_ms + SETTLE_MS);
                         if self.audits.was_unknown(id.as_str()) {
@@ -245,8 +245,8 @@ impl CloudState {
     }
 
     fn remove_orphans(&mut self, judged: &Judged, now_ms: u64) {
-        // Queue removals only if they can be sent now. A removal that waited could hit an ENI that
-        // is in use by then. A later audit finds the ENI again if it is still unused.
+        // Queue removals only if they can be sent now. If a removal had to wait, the ENI might be
+        // in use by the time it is sent. If the ENI stays unused, a later audit finds it again.
         let may_go = self.budget.level().serves(Lane::Reclaim) && !self.gate.is_closed();
         let after_ms = self
             .cluster_row

@@ -42,10 +42,11 @@ pub(super) struct Repairs {
     /// The security groups that detached ENIs should be switched to. See
     /// [`crate::cloud::compare::Judged::detached_groups`].
     pub detached_groups: BTreeMap<EniNumber, Vec<SecurityGroup>>,
-    /// The ENIs for which this leader has already tried to add the ledger's uid to the cluster tag.
+    /// The ENIs whose cluster tag this leader has already tried to extend with the ledger's unique
+    /// ID.
     pub marked: BTreeSet<EniNumber>,
-    /// The ENIs that need no further [`Repair::Retain`], because this leader has already scheduled
-    /// it or has created the ENI for a claim.
+    /// The ENIs that need no further [`Repair::Retain`]. Either this leader has already scheduled
+    /// that repair, or it created the ENI for a claim, with the setting already in place.
     pub retained: BTreeSet<berth_domain::id::EniId>,
 }
 
@@ -53,8 +54,9 @@ pub(super) struct Repairs {
 
 impl Repairs {
     pub fn want(&mut self, eni: EniNumber, repair: Repair) {
-        // Skip a security group update that is already queued or in flight. Every audit requests it
-        // again, and in a large pool the calls wait a long time for the rate limiter.
+        // Skip a security group update that is already queued or in flight. Duplicates are common:
+        // every audit requests the update again, and in a large pool the calls wait a long time for
+        // the rate limiter.
         if !matches!(repair, Repair::Groups(_)) || self.out.get(&eni) != Some(&repair) {
             self.due.insert((eni, repair), 0);
         }
@@ -101,8 +103,9 @@ impl CloudState {
         }
     }
 
-    /// Schedules the call that keeps a static pod's ENI from being deleted with its instance. This
-    /// is done right away, without waiting for the next audit.
+    /// Handles a new pod with a static address. Schedules a call that stops the cloud from deleting
+    /// the pod's ENI together with its instance. This is done right away, without waiting for the
+    /// next audit.
     pub(super) fn retain_eni_of(&mut self, pod: &Allocation) {
         if let Some(id) = &pod.eni
             && !self.repairs.retained.contains(id)
@@ -159,8 +162,8 @@ impl CloudState {
         }
     }
 
-    /// Builds the API call for a repair. Returns `None` if the repair is no longer needed, or if
-    /// the ENI was changed outside Berth so that Berth must leave it alone.
+    /// Builds the API call for a repair. Returns `None` if the repair is no longer needed. Also
+    /// returns `None` if someone else has changed the ENI, because Berth must then leave it alone.
     fn repair_call(
         &self,
         row: &Eni,

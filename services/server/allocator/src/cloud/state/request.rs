@@ -69,8 +69,8 @@ impl CloudRequest {
         }
     }
 
-    /// Removes the job from those waiting for this request, and returns true if the request is
-    /// still needed.
+    /// Records that the job no longer waits for this request. Returns true if the request is still
+    /// needed.
     pub(crate) fn is_wanted_without(&mut self, job: JobId) -> bool {
         match self {
             Self::Step { job: of, .. } => *of != job,

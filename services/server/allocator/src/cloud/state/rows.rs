@@ -107,9 +107,9 @@ impl CloudState {
         }
     }
 
-    /// Returns the tags for the job's ENI. An ENI without a node also gets the tags of some pool,
-    /// preferably one that uses its vSwitch, because the account's RAM (access control) policy may
-    /// require them.
+    /// Returns the tags for the job's ENI. The account's access policy (RAM) may require pool tags
+    /// on every ENI. So if the ENI has no node, it gets the tags of some pool, preferably one that
+    /// uses the ENI's vSwitch.
     fn tags_of(&self, job: &Job) -> Tags {
         let mut tags = self.all_tags(job.node);
         let pools = self.pools.values().filter(|_| job.node == NO_NODE);
@@ -120,8 +120,8 @@ impl CloudState {
         tags
     }
 
-    /// Returns true if the ENI's vSwitch or security groups were chosen by a PodNetworking rule or
-    /// a claim, and differ from the pool's.
+    /// Returns true if the ENI has a different vSwitch or different security groups than its node's
+    /// pool specifies. This happens when a PodNetworking rule or a claim chose them.
     fn has_own_class(&self, eni: &Eni) -> bool {
         let home = self.pool(eni.node).zip(self.nodes.get(&eni.node));
         home.is_some_and(|(pool, node)| {
@@ -218,8 +218,8 @@ impl CloudState {
             .collect()
     }
 
-    /// Handles a new or updated cloud job. An unknown job must have been started by this leader,
-    /// because all older jobs were resumed at the start of the term.
+    /// Handles a new or updated cloud job. If the job is not yet known, this leader must have
+    /// started it. All older jobs were loaded when this server became the leader.
     fn moved(&mut self, job: &Arc<Job>, now_ms: u64, troubles: &mut CloudErrors) {
         let moment = self.moment(now_ms);
         let Some(conducting) = self.conducting.get_mut(&job.id) else {
@@ -228,8 +228,8 @@ impl CloudState {
         };
         let before = Arc::clone(conducting.conductor.job());
         if before.node != job.node {
-            // The job no longer targets its old node, because the cloud refused to attach the ENI
-            // there. Clear the delay that was reported for that node.
+            // The job's node has changed, because the cloud refused to attach the ENI to the old
+            // node. Clear the old node's warning about a slow job.
             troubles.slow(&before, None);
         }
         let is_report = (job.step, job.attempt) != (before.step, before.attempt);
@@ -278,8 +278,8 @@ impl CloudState {
     }
 }
 
-/// Returns true if a job that adds an ENI or addresses is still adding them at this step. At any
-/// other step, it is rolling back.
+/// For a job that adds an ENI or addresses, returns true if `step` is one of the normal forward
+/// steps. At any other step, the job is rolling back.
 fn is_on_the_way(step: Step) -> bool {
     matches!(
         step,
@@ -287,8 +287,8 @@ fn is_on_the_way(step: Step) -> bool {
     )
 }
 
-/// Returns true if this rejection may be specific to the ENI's vSwitch and security groups, so that
-/// other ENIs may still work on the node.
+/// Returns true if the cloud's rejection may be caused by the ENI's vSwitch or security groups.
+/// ENIs with other settings may then still work on the same node.
 fn is_of_class(cause: Cause, step: Step) -> bool {
     match cause {
         Cause::SecurityGroup | Cause::Other => true,
@@ -302,13 +302,14 @@ fn is_of_class(cause: Cause, step: Step) -> bool {
 // === impl RunningJob ===
 
 impl RunningJob {
-    /// Handles the ledger's acceptance of the job's last progress report. If that report was a
-    /// rejection by the cloud, this records the error so that retries are delayed, and returns
-    /// true.
+    /// Called when the ledger has applied the job's last progress report. Returns true if that
+    /// report said that the cloud rejected a call. The error is then recorded, so that retries are
+    /// delayed.
     fn settle(&mut self, job: &Job, now_ms: u64, troubles: &mut CloudErrors) -> bool {
         match self.refused.take() {
             // Delay the node's retries only if adding an ENI or addresses failed. A slow detach is
-            // caused by the instance that the ENI is leaving, so it must not delay the target node.
+            // the fault of the ENI's old instance, so it must not delay the node that the ENI is
+            // moving to.
             Some((cause, why, at_quota))
                 if job.work.brings() && job.step != Step::AwaitDetached && !job.only_detaches() =>
             {

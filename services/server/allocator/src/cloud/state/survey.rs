@@ -19,9 +19,10 @@ use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// Every this many rounds, the survey also frees the foreign addresses that no scan shows.
-/// Resources such as load balancers have addresses without a visible ENI. If such an address is
-/// still taken, the cloud rejects its next assignment, and it is marked as foreign again.
+/// Some resources, such as load balancers, use addresses without a visible ENI, so a scan cannot
+/// tell when they are gone. Once in this many rounds, Berth therefore frees the foreign addresses
+/// that no scan shows. If such an address is still in use, the cloud rejects the attempt to assign
+/// it, and Berth marks it as foreign again.
 const TRIED_EACH: u32 = 6;
 
 #[derive(Debug, Default)]
@@ -37,13 +38,13 @@ pub(super) struct Surveys {
     /// The scans in progress, by their sequence number.
     open: BTreeMap<u64, Surveying>,
     /// The cloud's CIDR reservations, keyed by vSwitch and by whether they are IPv6. If listing
-    /// them fails, for example under an older RAM (access control) policy, the previous entry is
-    /// kept.
+    /// them fails, the previous entry is kept. This happens, for example, if an older access policy
+    /// (RAM) does not permit the call.
     reservations: BTreeMap<(VSwitchId, bool), Vec<IpNet>>,
 }
 
-/// A scan of one vSwitch that is in progress. Its listings of ENIs and reservations run
-/// concurrently, because pods may be waiting for them.
+/// A scan of one vSwitch that is in progress. The scan lists ENIs and CIDR reservations
+/// concurrently, because pods may be waiting for the result.
 #[derive(Debug)]
 struct Surveying {
     vswitch: VSwitchId,
@@ -129,8 +130,8 @@ impl CloudState {
         }
     }
 
-    /// Scans one vSwitch immediately, outside the periodic rounds, because Berth is about to use
-    /// its first addresses.
+    /// Scans one vSwitch immediately, outside the periodic rounds. This is requested when Berth is
+    /// about to use addresses of that vSwitch for the first time.
     pub(crate) fn on_survey_wanted(
         &mut self,
         row: &VSwitch,
@@ -186,8 +187,9 @@ impl CloudState {
         self.ask(CloudRequest::Survey(list), lane, NOBODY);
     }
 
-    /// Handles a failed scan. Requests that were waiting for it are released. A periodic round is
-    /// abandoned, and its remaining vSwitches are scanned in the next round.
+    /// Handles a failed scan. Any address requests that were waiting for the scan may now proceed.
+    /// If the scan was part of a periodic round, that round is abandoned, and the next round scans
+    /// the remaining vSwitches.
     fn survey_failed(&mut self, surveying: &Surveying, out: &mut Vec<Effect>) {
         if surveying.is_awaited {
             out.push(Effect::SurveyFailed(surveying.vswitch));
@@ -293,9 +295,11 @@ impl CloudState {
         }
     }
 
-    /// Records the addresses of unmanaged ENIs in `enis` as foreign. A job lists its whole vSwitch
-    /// after the cloud rejects an address. The result is recorded before that job's report, so that
-    /// the next job avoids these addresses.
+    /// Records the addresses of the unmanaged ENIs in `enis` as foreign (used outside Berth).
+    ///
+    /// When the cloud rejects an address, the job lists all ENIs of the vSwitch. This method
+    /// records the result before the job reports its failure, so that the next job avoids these
+    /// addresses.
     pub(super) fn note_foreign(
         &mut self,
         cloud: &CloudVSwitchId,
