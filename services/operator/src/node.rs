@@ -2,8 +2,8 @@
 //! node.
 //!
 //! `node` has a Kubernetes token. It requests and renews the node's certificate, and looks up pods
-//! for the agent. The other two have no token, but can access the node's root file system and its
-//! container runtime.
+//! for the agent. `install` and `survey` have no token, but can access the node's root file system
+//! and its container runtime.
 
 mod clock;
 mod pod_lookup;

@@ -65,9 +65,9 @@ pub trait Object: Clone + DeserializeOwned + Send + 'static {
     /// Returns the report that the object with this name and uid was deleted.
     fn gone(name: Name, uid: String) -> Report;
 
-    /// Returns a report that states whether all objects of this kind have been sent. Only kinds
-    /// from other projects' CRDs, which a cluster may lack, have such a report. The others return
-    /// `None`.
+    /// Returns a report that tells the servers whether they have received all objects of this kind.
+    /// This matters only for kinds from other projects' CRDs, because a cluster may not have those
+    /// installed. All other kinds return `None`.
     fn is_complete(_: bool) -> Option<Report> {
         None
     }

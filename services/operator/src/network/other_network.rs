@@ -26,9 +26,11 @@ const ADMIN_GROUP: &str = "policy.networking.k8s.io";
 /// enough and stays cheap in a large cluster.
 const NODES_MAX: u32 = 50;
 
-/// Builds the report about the other pod network, from the `beside` setting and from what the
-/// cluster shows. If a request fails, only that part is omitted, because the servers need the
-/// setting regardless.
+/// Builds the report about the other pod network, from the Helm value `network.beside` and from the
+/// cluster's Nodes and policy objects.
+///
+/// If an API request fails, the report is still built without that information, because the servers
+/// always need the Helm value.
 pub async fn look(kubernetes: &kube::Client, beside: Beside) -> BesideFact {
     let nodes = Api::<Node>::all(kubernetes.clone());
     let sample = ListParams::default().limit(NODES_MAX);

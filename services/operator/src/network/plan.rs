@@ -1,5 +1,6 @@
-//! Computes the contents of the ConfigMap `berth-node` (the record) from the Helm values and the
-//! previously recorded settings. This module does no I/O.
+//! Computes the contents of the ConfigMap `berth-node`, which configures the nodes. The code calls
+//! it the record, because it also stores the settings that were chosen earlier. The inputs are the
+//! Helm values and those earlier settings. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,10 +23,14 @@ const SERVICE_CIDRS: &str = "serviceCidrs";
 /// The `berth-node` key for the NetworkPolicy mode. It is absent until a mode is chosen, and the
 /// agents then default to off.
 const POLICY: &str = "BERTH_AGENT_NETWORK_POLICY";
-/// The key for whether Berth reports the nodes' address limits to the scheduler. In `berth-node` it
-/// is "true", "false", or absent until chosen. The chart's ConfigMap has it only with a cloud, and
-/// leaves it empty if the Helm values do not choose. It is kept out of `network.json`, where an
-/// older operator would reject it.
+/// The key of the setting that controls whether Berth tells the scheduler how many addresses each
+/// node can hold. It appears in two ConfigMaps:
+/// - In `berth-node`, it is "true" or "false". It is absent until a choice has been made.
+/// - In the chart's ConfigMap, it exists only if a cloud is configured. It is empty if the Helm
+///   values make no choice.
+///
+/// The setting is not part of `network.json`, because an older operator would reject an unknown
+/// field there.
 const SCHEDULING: &str = "scheduling";
 /// The `berth-node` key for the data path. In a cluster installed by an older release, it is absent
 /// until the user chooses, and the agents then default to v1.
@@ -34,15 +39,18 @@ const DATA_PATH: &str = "BERTH_AGENT_DATA_PATH";
 /// cluster installed by an older release, it is absent until the user chooses, and the agents then
 /// default to false.
 const FLOWS: &str = "BERTH_AGENT_FLOWS";
-/// The `berth-node` key that is set if the main CNI plugin is not berth-cni, so that Berth only
-/// assigns addresses.
+/// The `berth-node` key that tells the agents that Berth only assigns addresses. It is set if the
+/// main CNI plugin is not berth-cni.
 const IPAM_ONLY: &str = "BERTH_AGENT_IPAM_ONLY";
-/// The `berth-node` key for the VXLAN port. It is present only if an install without subnets has
-/// chosen the port. The agents default to 4789.
+/// The `berth-node` key for the VXLAN port. It is present only if the operator chose the port
+/// automatically, which it does when Berth is installed without subnets. The agents default
+/// to 4789.
 const VXLAN_PORT: &str = "BERTH_AGENT_VXLAN_PORT";
-/// The key for a JSON list of subnets. In the chart's ConfigMap it holds the subnets from the Helm
-/// values. In `berth-decision` it holds the automatically chosen ones, and so does `berth-node`
-/// while the Helm values have none.
+/// The key for a JSON list of subnets. It appears in three ConfigMaps:
+/// - In the chart's ConfigMap, it holds the subnets from the Helm values.
+/// - In `berth-decision`, it holds the subnets that the operator chose automatically.
+/// - In `berth-node`, it also holds the automatically chosen subnets, but only while the Helm
+///   values list none.
 const SUBNETS: &str = "subnets.json";
 const OUR_PLUGIN: &str = "berth-cni";
 /// The plugin type that stands for `network.mode=secondary`, in which another project provides the
@@ -57,8 +65,9 @@ pub struct Choice {
     overlay: Overlay,
     /// The main plugin's CNI configuration, without the keys that [`Values`] adds.
     plugin: Object,
-    /// True if the Helm values set keys of the plugin but not its type. Such a choice does not
-    /// replace a recorded one unless that uses the bridge plugin.
+    /// True if the Helm values set options for the plugin without naming its type. Such options are
+    /// meant for the bridge plugin. So if the cluster already uses another plugin, it keeps its
+    /// recorded choice.
     #[serde(default, skip_serializing)]
     only_if_bridge: bool,
 }
@@ -106,8 +115,8 @@ pub struct Values {
     chosen: Option<Vec<Subnet>>,
     #[serde(skip)]
     given_cidrs: Vec<String>,
-    /// The `beside.json` that the operator chose automatically. It supplies the keys that the Helm
-    /// values omit.
+    /// The setting for running beside another pod network (`beside.json`), as the operator chose it
+    /// automatically. It supplies the keys that the Helm values omit.
     #[serde(skip)]
     chosen_beside: Option<String>,
 }
@@ -143,8 +152,8 @@ pub fn recorded_policy(record: &Data) -> Option<PolicyMode> {
     record.get(POLICY)?.clone().try_into().ok()
 }
 
-/// Returns whether `record` turns on reporting the nodes' address limits to the scheduler, or
-/// `None` if that has not been chosen.
+/// Returns whether Berth should tell the scheduler how many addresses each node can hold, according
+/// to `record`. Returns `None` if `record` has no such setting.
 pub fn recorded_scheduling(record: &Data) -> Option<bool> {
     record.get(SCHEDULING)?.parse().ok()
 }
@@ -197,8 +206,8 @@ impl Choice {
         self.plugin_type() == NO_PLUGIN
     }
 
-    /// Returns true if the main plugin may put pods directly on the nodes' link, even though Berth
-    /// does not announce their subnet there.
+    /// Returns true if the main plugin may attach pods directly to the nodes' own network link,
+    /// without Berth announcing the pods' subnet on that link.
     pub fn shares_link(&self) -> bool {
         self.plugin_type() != OUR_PLUGIN
             || self.overlay == Overlay::Off && self.text("uplink").is_some()
@@ -210,7 +219,7 @@ impl Choice {
         Self::new(Overlay::Vxlan, &plugin)
     }
 
-    /// Returns the bridge network, which was the default of the releases that did not record their
+    /// Returns the bridge network. It was the default in older releases, which did not record their
     /// network mode.
     fn bridge() -> Self {
         let plugin = json!({"type": "bridge", "bridge": "berth0", "isGateway": true, "forceAddress": true, "ipMasq": false});
@@ -272,8 +281,9 @@ impl Values {
         &self.given_cidrs
     }
 
-    /// Adds the automatically chosen subnets and `beside` setting to the values. Unless the values
-    /// list routes, it also adds a default route for each IP family of the subnets.
+    /// Adds the settings that the operator chose automatically: the subnets, and the setting for
+    /// running beside another network. It also adds a default route for each IP family of the
+    /// subnets, unless the Helm values list routes.
     pub fn complete(&mut self, decision: &Data) {
         let subnets = recorded_subnets(decision).unwrap_or_default();
         self.chosen_beside = decision.get(beside::KEY).cloned();
@@ -294,9 +304,9 @@ impl Values {
         self.is_automatic && self.chosen.is_none()
     }
 
-    /// Returns the `berth-node` entry for the VXLAN port, if an install without subnets has
-    /// recorded one. The entry stays when the user later sets subnets, and takes the Helm value
-    /// `network.vxlanPort` if that is set.
+    /// Returns the `berth-node` entry for the VXLAN port, or `None` if `record` has none. The entry
+    /// is first created when Berth is installed without subnets, and it stays if the user later
+    /// adds subnets. The Helm value `network.vxlanPort`, if set, overrides the recorded port.
     pub fn choose_port(&self, record: &Data) -> Option<(String, String)> {
         let recorded = recorded_port(record)?;
         Some((
@@ -310,9 +320,9 @@ impl Values {
         self.choice.is_some()
     }
 
-    /// Chooses the network mode. The Helm values take precedence over the `recorded` mode. Without
-    /// either, a cluster that has already run Berth keeps the bridge, and a new cluster gets the
-    /// overlay.
+    /// Chooses the network mode. The Helm values take precedence over the `recorded` mode. If
+    /// neither gives a mode, a new cluster gets the overlay. A cluster that has already run Berth
+    /// keeps the bridge, which was the default in older releases.
     pub fn choose(&self, recorded: Option<Choice>, has_run: bool) -> Choice {
         match (self.choice.clone(), recorded) {
             (Some(own), Some(kept)) if own.only_if_bridge && kept.plugin_type() != "bridge" => kept,
@@ -322,17 +332,18 @@ impl Values {
         }
     }
 
-    /// Chooses the NetworkPolicy mode. The Helm values take precedence over the recorded mode. Only
-    /// a new cluster enforces policies by default, because an existing one may have policies that
-    /// have never taken effect.
+    /// Chooses the NetworkPolicy mode. The Helm values take precedence over the recorded mode.
+    ///
+    /// Only a new cluster enforces policies by default. An existing cluster may have policies that
+    /// have never taken effect, and enforcing them could suddenly block traffic.
     pub fn choose_policy(&self, record: &Data, has_run: bool) -> Option<PolicyMode> {
         let default = (!has_run).then_some(PolicyMode::Enforce);
         self.policy.or(recorded_policy(record)).or(default)
     }
 
     /// Returns the `berth-node` entry for the scheduler integration. The Helm values take
-    /// precedence over the recorded setting. It is on by default only in a new cluster, because it
-    /// modifies every new pod.
+    /// precedence over the recorded setting. The integration modifies every new pod, so it is on by
+    /// default only in a new cluster.
     pub fn choose_scheduling(&self, record: &Data, has_run: bool) -> Option<(String, String)> {
         let chosen: Option<bool> = self.scheduling.as_ref()?.parse().ok();
         let is_on = chosen
@@ -370,10 +381,13 @@ impl Values {
         Some((FLOWS.to_owned(), chosen.or(default)?.to_owned()))
     }
 
-    /// Chooses the setting for running beside another pod network. The Helm values take precedence,
-    /// but the recorded setting stays if they omit it, so that such an upgrade does not take over
-    /// the other network's pods. The chart's validation is repeated here, because `helm template`
-    /// cannot see the recorded settings.
+    /// Chooses the setting for running beside another pod network.
+    ///
+    /// The Helm values take precedence. If they omit the setting, the recorded one is kept.
+    /// Otherwise an upgrade without that value would make Berth take over the other network's pods.
+    ///
+    /// The Helm chart validates the setting too. The checks are repeated here because
+    /// `helm template` cannot see the recorded settings.
     pub fn choose_beside(
         &mut self,
         source: &Data,
@@ -474,9 +488,9 @@ impl Values {
         main.retain(|_, value| !value.is_null());
         main.extend(self.masquerade.map(|on| ("ipMasq".to_owned(), on.into())));
         main.extend(self.mtu.map(|mtu| ("mtu".to_owned(), mtu.into())));
-        // Skip discovered Service CIDRs that overlap a pod subnet. berth-cni refuses pods whose
-        // subnet overlaps `node_cidrs`, and an entry that the user did not ask for must not stop
-        // the cluster.
+        // Skip discovered Service CIDRs that overlap a pod subnet. berth-cni refuses to set up a
+        // pod whose subnet overlaps `node_cidrs`. The user did not ask for these entries, so they
+        // must not keep pods from starting.
         let is_apart = |cidr: &&String| !self.pod_cidrs.iter().any(|pods| overlaps(pods, cidr));
         let named = choice.node_cidrs();
         let found = service_cidrs

@@ -7,8 +7,8 @@ use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 
 use crate::failure::{Failure, within};
 
-/// For each IP family, an address that is outside every Service CIDR. Requesting it as a cluster IP
-/// makes the API server name the valid range.
+/// For each IP family, an address that is outside every Service CIDR. If a Service requests this
+/// address as its cluster IP, the API server's error message reveals the valid range.
 const UNUSABLE: [(&str, &str); 2] = [("IPv4", "0.0.0.1"), ("IPv6", "::2")];
 /// The text that precedes the Service CIDR in the API server's error about an invalid cluster IP.
 const RANGE_IS: &str = "The range of valid IPs is ";

@@ -22,14 +22,16 @@ use crate::follower::Told;
 const NAME: &str = "ClusterNetwork/";
 /// How often the cluster's networks are inspected and reported again.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// How often the ConfigMap `berth-node` is polled for changes. The interval is short because the
-/// servers must learn of a new `network.beside` setting before the nodes act on it.
+/// How often the ConfigMap `berth-node` is polled for changes. The interval is short so that the
+/// servers learn of a change to the Helm value `network.beside` before the nodes act on it.
 const READ_RECORD_EVERY: Duration = Duration::from_secs(3);
 /// The timeout for resolving the API server's host name.
 const RESOLVE_WITHIN: Duration = Duration::from_secs(1);
 
-/// Runs forever, reporting the networks that the cluster uses. A failed inspection still counts as
-/// a completed list, so that it does not delay the operator's other reports.
+/// Runs forever, reporting the networks that the cluster uses.
+///
+/// At startup, the operator sends nothing to the servers until each of its sources has reported
+/// once. So this function signals that it is done even if the inspection fails.
 pub async fn report(
     kubernetes: &kube::Client,
     namespace: &str,

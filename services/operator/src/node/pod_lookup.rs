@@ -1,6 +1,7 @@
-//! Answers pod lookups on two Unix sockets. The agent gets a pod's labels and its namespace's
-//! NetworkPolicies, so that a new pod does not depend on the leading operator. berth-cni gets a
-//! pod's annotations, which Multus does not pass on.
+//! Looks up pods in Kubernetes for two local programs, each through its own Unix socket:
+//! - The agent gets a pod's labels and the NetworkPolicies of its namespace. So a new pod can start
+//!   even if the leading operator is down.
+//! - berth-cni gets a pod's annotations, which Multus does not pass on to it.
 //!
 //! Each lookup is a consistent read from the API server. A watch could lag, and would need
 //! permission to list all pods.
@@ -31,7 +32,8 @@ use berth_operator_node::Node;
 
 /// The file mode of the lookup sockets, which lets only their owner connect.
 const OWNER_ONLY: u32 = 0o600;
-/// The most bytes that are read from a lookup request, which only identifies one pod.
+/// The maximum number of bytes to read from a lookup request. A request only identifies one pod, so
+/// it is small.
 const REQUEST_BYTES_MAX: u64 = 4_096;
 
 /// The program that a lookup comes from. Each has its own socket, and both use the protocol
@@ -148,9 +150,10 @@ async fn look_up(kubernetes: &Client, pod: &PolicyPod, node: &str) -> Result<Pod
     Ok(found)
 }
 
-/// Looks up a pod for berth-cni. The node and uid must match, so that another pod with the same
-/// name cannot select this sandbox's network. Failures are logged here, because runtimes discard a
-/// plugin's log.
+/// Looks up a pod for berth-cni, which chooses the pod's network from its annotations.
+///
+/// The node and uid must match, so that the annotations of another pod with the same name are never
+/// used. Failures are logged here, because container runtimes discard a plugin's log.
 async fn look_up_annotations(
     kubernetes: &Client,
     pod: &PolicyPod,

@@ -1,11 +1,16 @@
-//! Detects pods that belong to a service mesh. A mesh routes a connection by its original
-//! destination, which would be hidden if Berth translated Service addresses at the socket.
+//! Detects pods that belong to a service mesh.
+//!
+//! A mesh routes a connection by its original destination. If Berth replaced a Service's address at
+//! the socket, the mesh would never see that destination.
 
 use super::Metadata;
 
-/// The markers of mesh pods. Each entry is an annotation or label key, the required value ("" for
-/// any value but "disabled"), and the reason to report. Injectors set the markers before the pod is
-/// created, and Istio's CNI plugin before its containers start.
+/// The labels and annotations that mark a pod as part of a service mesh. Each entry has the key,
+/// the required value, and the reason to report. An empty required value matches anything except
+/// "disabled".
+///
+/// Sidecar injectors set these markers before the pod is created. Istio's CNI plugin sets its
+/// marker before the pod's containers start.
 const MARKS: [(&str, &str, &str); 7] = [
     ("sidecar.istio.io/status", "", "it has Istio's sidecar"),
     ("ambient.istio.io/redirection", "", AMBIENT),

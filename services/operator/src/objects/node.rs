@@ -10,8 +10,8 @@ use super::{Metadata, Name, Object, Quantities};
 /// The taint that an administrator sets on a node that is shut down. Kubernetes then lets other
 /// nodes use its volumes.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
-/// The taints that the cluster autoscaler and Karpenter set, instead of cordoning, on a node that
-/// they are about to remove.
+/// The taints that the cluster autoscaler and Karpenter set on a node that they are about to
+/// remove. They use these taints instead of cordoning the node.
 const REMOVAL_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
 
 /// The fields that Berth uses from a `v1` Node.

@@ -39,8 +39,8 @@ pub struct Network {
 pub enum Doubt {
     /// Some nodes have not yet reported which network they have.
     Waiting(String),
-    /// Calico must be reconfigured first, as the text explains. Setting Berth's Helm values would
-    /// not help.
+    /// The cluster runs Calico, whose configuration must be changed first. The string tells the
+    /// user how. Setting Berth's Helm values would not help.
     Calico(String),
     Unsure(String),
 }
@@ -103,8 +103,9 @@ pub fn decide(
     })
 }
 
-/// Returns an error if the cluster has a network that Berth could disrupt: Cilium, or a Calico that
-/// could take its node addresses from Berth's tunnel.
+/// Returns an error if the cluster has a network that Berth could disrupt. That is always the case
+/// with Cilium. It is the case with Calico if Calico could mistake the address of Berth's tunnel
+/// device for the node's address.
 fn check_neighbours(cluster: &Cluster) -> Result<(), Doubt> {
     let mut surveys = cluster.surveys.values().flatten();
     let mut sets = cluster.daemon_sets.iter();
@@ -133,8 +134,9 @@ fn surveys(cluster: &Cluster) -> Result<Vec<&Survey>, Doubt> {
     )))
 }
 
-/// Returns an error if another pod network is only partly set up. Either every node must have a
-/// working network, or nothing in the cluster may be about to install one.
+/// Returns an error if another pod network is only partly set up. If any node has such a network,
+/// it must be running on every node. If no node has one, there must be no sign that one is being
+/// installed.
 fn check_started(cluster: &Cluster, has_network: bool) -> Result<(), Doubt> {
     let advice = "Berth goes on by itself once that network runs, or is removed";
     if has_network {
@@ -167,8 +169,8 @@ fn check_started(cluster: &Cluster, has_network: bool) -> Result<(), Doubt> {
     Ok(())
 }
 
-/// Returns a running pod that has an address outside Berth's subnets although no node has a CNI
-/// configuration.
+/// Looks for a pod that seems to use an unknown network: its address is outside Berth's subnets,
+/// but no node has a CNI configuration. Returns the name of one such pod.
 fn unexplained_pod(cluster: &Cluster) -> Option<&String> {
     let is_explained = cluster
         .surveys
@@ -181,9 +183,10 @@ fn unexplained_pod(cluster: &Cluster) -> Option<&String> {
     Some(pod)
 }
 
-/// Determines the pod ranges of the existing network. It prefers that network's own configuration,
-/// and falls back to the ranges in Kubernetes. It fails if a running pod has an address outside
-/// both the result and Berth's subnets.
+/// Determines the pod CIDRs of the cluster's existing network. They are taken from that network's
+/// own configuration if possible, and otherwise from Kubernetes.
+///
+/// Fails if a running pod's address is neither in these CIDRs nor in Berth's subnets.
 fn other_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Result<Vec<IpNet>, Doubt> {
     if let Some(survey) = surveys
         .iter()
@@ -223,9 +226,12 @@ fn other_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Result<Vec<IpNet>, Do
     }
 }
 
-/// Returns the cluster-wide pod range that contains one node's `block`, and from which future nodes
-/// get theirs. If Kubernetes does not name the range, this widens the block as far as possible
-/// without overlapping anything else, up to /16 for IPv4 or /48 for IPv6.
+/// Given one node's pod CIDR (`block`), returns the cluster-wide range from which all nodes get
+/// their pod CIDRs.
+///
+/// If Kubernetes does not reveal that range, it is estimated. The block is widened as far as
+/// possible without overlapping other addresses in use, but at most to /16 for IPv4 or /48 for
+/// IPv6.
 fn whole_range(cluster: &Cluster, block: IpNet) -> IpNet {
     if let Some(range) = cluster
         .cluster_cidrs
@@ -307,9 +313,11 @@ fn candidates() -> impl Iterator<Item = IpNet> {
         .chain((0x144..=0x199).map(ipv6))
 }
 
-/// Chooses a VXLAN port that is free on all nodes. It prefers the port of an earlier install, whose
-/// tunnel may still carry pod traffic. With Calico it avoids 4789, because Calico drops such
-/// packets from unknown hosts even if it has no VXLAN device.
+/// Chooses a VXLAN port that is free on all nodes.
+///
+/// The port of an earlier install is preferred, because that install's tunnel may still carry pod
+/// traffic. If the cluster has Calico, port 4789 is avoided. Calico drops packets to that port from
+/// unknown hosts, even if it does not use VXLAN itself.
 fn free_port(cluster: &Cluster, surveys: &[&Survey], last_port: Option<u16>) -> Result<u16, Doubt> {
     let has_calico =
         !cluster.ip_pools.is_empty() || surveys.iter().any(|survey| survey.plugin == "calico");

@@ -30,9 +30,11 @@ pub fn installs_network(set: &DaemonSet) -> bool {
             .any(|name| set.name_any().starts_with(name))
 }
 
-/// Checks whether this DaemonSet is a Calico that could detect Berth's tunnel address as its node
-/// address. Returns an explanation with the command that fixes it, or `None` if there is no such
-/// risk.
+/// Checks whether this DaemonSet runs Calico with settings that conflict with Berth. Calico detects
+/// each node's address automatically, and could pick the address of Berth's tunnel device by
+/// mistake.
+///
+/// Returns a message with the command that fixes the settings, or `None` if there is no such risk.
 pub fn calico_harm(set: &DaemonSet) -> Option<String> {
     let name = set.name_any();
     let first = || {
@@ -52,8 +54,8 @@ pub fn calico_harm(set: &DaemonSet) -> Option<String> {
             .and_then(|variable| variable.value.as_deref())
             .unwrap_or_default()
     };
-    // Calico has no networking backend, as in Canal. It only enforces policies, so its node address
-    // does not matter.
+    // Calico runs without a networking backend here, as it does in Canal. It only enforces
+    // policies, so it does not matter which node address it detects.
     if variable("CALICO_NETWORKING_BACKEND") == "none" {
         return None;
     }
@@ -81,9 +83,10 @@ pub fn calico_harm(set: &DaemonSet) -> Option<String> {
         } else {
             method
         };
-        // Choose the setting to recommend. For `first-found` and `skip-interface`, skipping the
-        // tunnel is enough. Any other method suggests nodes with several links, where that change
-        // could give Calico a different address, so ask the user to name the link.
+        // Choose the setting to recommend. If Calico uses `first-found` or `skip-interface`, it
+        // only needs to skip Berth's tunnel as well. Any other method suggests that the nodes have
+        // several links. Switching to `skip-interface` could then make Calico pick a different
+        // link, so ask the user to name the right one.
         let (flag, field, value, note) = match method.strip_prefix("skip-interface=") {
             Some(list) => (
                 "skip-interface",
