@@ -84,8 +84,8 @@ pub enum Found {
     Store(Identity),
 }
 
-/// A data directory that this process has locked. The lock is held until this value and all stores
-/// opened from it have been dropped.
+/// A data directory that this process has locked. The lock is held until this value has been
+/// dropped, along with any log or history that was opened through it.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -217,8 +217,9 @@ impl Directory {
         ballast::restore(path, self.options.ballast_bytes)
     }
 
-    /// Locks and opens an existing, complete store. On a nearly full disk, first deletes the
-    /// ballast file, because sled cannot open without free space.
+    /// Locks and opens an existing, complete store. sled cannot open a database without free space.
+    /// On a nearly full disk, this therefore first deletes the ballast file, which exists only to
+    /// reserve space.
     ///
     /// # Errors
     /// Returns `Absent`, `Damaged`, `Format`, `InUse`, `NetworkFilesystem`, or an IO error.
@@ -331,8 +332,8 @@ impl Directory {
     }
 }
 
-/// Upgrades a data directory from format 1 to format 2, and deletes its old sled history. The
-/// identity file is rewritten with the new format before anything is deleted.
+/// Upgrades a data directory from format 1 to format 2. First writes the new format number to the
+/// identity file. Then deletes the sled database in which format 1 kept the event history.
 pub(crate) fn leave_legacy(path: &Path) -> Result<(), Error> {
     if let Some((_, identity)) = Identity::read(path)? {
         identity.write(path)?;

@@ -41,8 +41,8 @@ pub const PAGE_RECORDS_MAX: usize = 10_000;
 /// all memory.
 pub const PAGE_BYTES_MAX: usize = 4 << 20;
 
-/// One record of the history. It holds the events of one ledger revision as opaque bytes, with the
-/// metadata that the store needs.
+/// One record of the history. It holds the events of one revision of the ledger (Berth's replicated
+/// state), as opaque bytes. It also has the metadata that the store needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The record's sequence number. Revisions start at 1 and are consecutive, unless some are
@@ -111,8 +111,9 @@ pub struct Page {
     pub next: Option<u64>,
 }
 
-/// A range of revisions that this replica is missing, because it was restored from a snapshot.
-/// [`HistoryWriter::jump`] creates a gap, and [`HistoryWriter::import`] fills it.
+/// A range of revisions whose records this replica lacks, because it caught up from a snapshot
+/// instead of applying them. [`HistoryWriter::jump`] creates a gap, and [`HistoryWriter::import`]
+/// fills it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// The first missing revision.
@@ -124,8 +125,9 @@ pub struct Gap {
     pub chain: [u8; 32],
 }
 
-/// A range of revision numbers that were skipped and never used, for example by a recovery. Unlike
-/// in a [`Gap`], no records are missing.
+/// A range of revision numbers that were skipped and never used. A disaster recovery skips
+/// revisions, for example. This differs from a [`Gap`], whose records exist but are missing on this
+/// replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Void {
     /// The first revision number that was skipped.

@@ -2,8 +2,11 @@
 //! back.
 //!
 //! The records are copied, a few at a time, into a new database next to this one (the draft).
-//! Meanwhile, every write goes to both. Once the copy is durable, the two folders swap names
-//! atomically. After a crash, whatever has the draft's name can therefore be deleted.
+//! Meanwhile, every write goes to both databases. Once the copy is durable, the two folders swap
+//! names atomically.
+//!
+//! The folder with the draft's name thus holds either an unfinished copy or the replaced database.
+//! It can always be deleted after a crash.
 
 use super::{Database, SEGMENT_BYTES, sync_directory, sync_tree};
 use crate::Error;
@@ -13,11 +16,14 @@ use std::fs::{self, File};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
-/// The disk space that a sled file normally takes in addition to twice the size of its records.
+/// A sled file normally takes up to twice the size of its records, plus this many bytes. Only a
+/// larger file is worth shrinking.
 const SPARE_BYTES: u64 = 5 * SEGMENT_BYTES as u64;
-/// The free disk space that a copy requires, on top of the space for the copy itself. A copy is
-/// abandoned if the free space halves, and half of this value is the default threshold for a low
-/// disk.
+/// The disk space that must be free before the database is copied, in addition to the space for the
+/// copy itself.
+///
+/// A copy is abandoned if the free space halves. This value is therefore twice the default
+/// threshold below which the disk counts as low on space.
 const FREE_BYTES_MIN: u64 = 512 << 20;
 /// The number of records copied in one step. It is small, because a log write may have to wait for
 /// one step.
@@ -40,9 +46,10 @@ impl Database {
         self.draft.is_some()
     }
 
-    /// Returns true if the file is much larger than its records, and the disk has plenty of room
-    /// for a copy. The file must also have grown, or the records shrunk, substantially since the
-    /// last attempt.
+    /// Returns true if the file should be shrunk now. All of these must hold:
+    /// - The file is much larger than its records.
+    /// - Since the last attempt, the file has grown by half, or the size of the records has halved.
+    /// - The disk has plenty of room for a copy.
     pub(crate) fn is_worth_shrinking(&self, record_bytes: u64) -> Result<bool, Error> {
         let bytes = self.file_bytes()?;
         let (file_before, records_before) = self.shrunk;
@@ -70,8 +77,8 @@ impl Database {
         let Some(mut draft) = self.draft.take() else {
             return Ok(false);
         };
-        // Abandon the copy if the free space has halved since it began. If it filled the disk,
-        // writes to the log would fail too.
+        // Abandon the copy if the free disk space has halved since copying began. If the copy
+        // filled the disk, writes to the log would fail too.
         if self.free_bytes() < draft.free_bytes / 2 {
             drop(draft);
             self.discard();
@@ -84,8 +91,8 @@ impl Database {
         Ok(self.is_shrinking())
     }
 
-    /// Removes the folder with the copy's name, if it exists. It holds either an unfinished copy,
-    /// or the old database that a copy has replaced.
+    /// Removes the folder in which a smaller copy of the database is built, if it exists. It holds
+    /// either an unfinished copy, or the old database that a finished copy has replaced.
     pub(crate) fn remove_leftover(beside: &Path) -> Result<(), Error> {
         let path = draft_path(beside);
         if !path.exists() {
@@ -97,8 +104,10 @@ impl Database {
         fs::remove_dir_all(&path).map_err(Error::io("remove", &path))
     }
 
-    /// Creates the empty database for the copy. It shares the original's witness file, but writes
-    /// to that file only after it has replaced the original.
+    /// Creates the empty database into which the records will be copied.
+    ///
+    /// The copy uses the same witness file (the record of the last acknowledged write) as the
+    /// original. It only writes to that file after it has replaced the original.
     fn open_draft(&self) -> Result<Draft, Error> {
         Self::remove_leftover(&self.path)?;
         let path = draft_path(&self.path);

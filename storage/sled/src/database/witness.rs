@@ -1,18 +1,20 @@
 //! A witness is a small file next to the raft log or the history. It records the sequence number of
-//! the last acknowledged write.
+//! the last acknowledged write, so that lost writes can be detected.
 //!
-//! Both stores treat damage at the end of their file as an interrupted write, and silently fall
-//! back to an older state. The witness detects this. It is written after the data is synced, and is
-//! not synced itself, so it may be behind after a power cut but is never ahead. A store that is
-//! older than its witness has therefore lost acknowledged data, and is refused.
+//! The log and the history both treat damage at the end of their file as an interrupted write, and
+//! silently fall back to an older state. That is only correct if the write was never acknowledged.
+//!
+//! The witness is written after the data has been synced, and is not synced itself. After a power
+//! cut it may therefore be behind the store, but it is never ahead. A store that is behind its
+//! witness has lost acknowledged data, and is refused.
 
 use crate::Error;
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// The distance between the file's two slots, which are written alternately. Each slot is in its
-/// own disk block, so a torn write leaves the other slot intact.
+/// The distance between the two slots in the file. Sequence numbers are written to the slots
+/// alternately. Each slot is in its own disk block, so a torn write leaves the other slot intact.
 const SLOT_DISTANCE_BYTES: u64 = 4096;
 /// The size of one slot: 8 bytes of magic, an 8-byte sequence number and a 4-byte checksum.
 const SLOT_BYTES: usize = 20;
@@ -61,9 +63,9 @@ impl Witness {
         Ok(Self { file, path, newest })
     }
 
-    /// Returns an error if `sequence`, the number of the newest write in the store, is lower than
-    /// the number that the witness held when it was opened. The store has then lost acknowledged
-    /// writes.
+    /// Returns an error if the store has lost acknowledged writes. `sequence` is the number of the
+    /// newest write in the store. It must be at least the number that this file held when it was
+    /// opened.
     pub(crate) fn check(&self, sequence: u64, store: &Path) -> Result<(), Error> {
         let witnessed = self.newest;
         if sequence < witnessed {

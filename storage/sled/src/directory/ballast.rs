@@ -1,5 +1,6 @@
-//! The ballast file reserves disk space, and is deleted when the server starts on a full disk. This
-//! is needed because sled cannot even open a database without free space.
+//! The ballast file reserves disk space for an emergency. sled cannot even open a database without
+//! free space. So if the disk is full when the server starts, the server deletes this file to make
+//! room.
 
 use super::filesystem;
 use crate::Error;
@@ -10,8 +11,8 @@ use std::path::Path;
 
 const FILE: &str = "ballast";
 
-/// The ballast file is created only if the free space is at least this many times its size, so that
-/// the file does not fill the disk itself.
+/// The ballast file, which reserves disk space, is created only if the free space is at least this
+/// many times its size. Otherwise it could fill the disk itself.
 const RESTORE_FACTOR: u64 = 4;
 
 /// The free space that sled needs to open a database, which is a few of its segments. With less

@@ -30,8 +30,9 @@ impl Directory {
         Ok((writer.keeping(self.lock.clone()), reader))
     }
 
-    /// Creates an empty history atomically, by building it under a temporary name and renaming it.
-    /// Its witness file gets its final name from the start, so only the folder is renamed.
+    /// Creates an empty history atomically, by building it in a temporary folder and renaming that
+    /// folder. The witness file next to the folder, which records the last write, already has its
+    /// final name and is not renamed.
     fn add_history(&self) -> Result<(), Error> {
         let path = self.path.join(HISTORY);
         let draft = path.with_extension("new");
@@ -54,8 +55,9 @@ impl Directory {
             return files();
         }
         let legacy = HistorySource::legacy(store, &self.path.join(LEGACY), options)?;
-        // Use whichever of the two histories reaches further, because either release may have run
-        // last.
+        // The directory has a history in the old format, and may also have one in the current
+        // format. Use the one that has the newer revisions, because we do not know which release
+        // ran last.
         let files = path.exists().then(files).transpose()?;
         Ok(files
             .filter(|files| files.through().revision >= legacy.through().revision)

@@ -22,8 +22,8 @@ pub struct Identity {
     pub cluster_id: String,
     /// The member's id, which is never reused for another member.
     pub member_id: u64,
-    /// The unique id of this data directory. If a member comes back with a different one, it has
-    /// lost its votes and the entries that it acknowledged.
+    /// The unique id of this data directory. If a member restarts with a different id, it has lost
+    /// its votes and the log entries that it had acknowledged.
     pub store: Uuid,
 }
 

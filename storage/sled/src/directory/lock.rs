@@ -47,8 +47,9 @@ impl Lock {
 }
 
 impl Drop for Lock {
-    /// Unlocks the file explicitly. Closing it is not enough, because a child process that another
-    /// thread has just forked shares the open file, and thus the lock, until it calls exec.
+    /// Unlocks the file explicitly, because closing it is not always enough. Another thread may
+    /// have just forked a child process. That child shares the open file, and thus the lock, until
+    /// it calls exec.
     fn drop(&mut self) {
         if let Err(error) = flock(&self.file, FlockOperation::Unlock) {
             tracing::warn!(%error, "could not unlock the data directory; it is free when this process ends, so no action is needed");

@@ -27,7 +27,7 @@ impl Note {
         }
     }
 
-    /// Returns another note in the same directory, stored in the file with the given name.
+    /// Returns a `Note` for a different file in the same directory. `file` is that file's name.
     pub fn beside(&self, file: &'static str) -> Self {
         Self {
             file,

@@ -1,8 +1,8 @@
 //! A block is a run of consecutive history records that are compressed together.
 //!
-//! Each commit adds a frame to the current block, compressed with the block's earlier records as
-//! the dictionary. Small commits therefore compress as well as large ones, and no record is written
-//! twice.
+//! Each commit appends its records to the current block as one frame. The frame is compressed with
+//! the block's earlier records as the dictionary. Small commits therefore compress as well as large
+//! ones, and no record is written twice.
 
 use super::Record;
 use super::files::{BLOCKS, Files, Position};
@@ -36,8 +36,9 @@ pub(super) struct Block {
     pub(super) end: u64,
 }
 
-/// The revision, raft index and time of the previous record in a block. Each record stores only its
-/// differences from these, which repeat often and so compress well.
+/// The revision, raft index and time of the previous record in a block. Each record stores these
+/// three numbers as differences from the previous record. The differences are often the same, so
+/// they compress well.
 #[derive(Debug, Default)]
 pub(super) struct Previous([u64; 3]);
 
@@ -128,8 +129,8 @@ impl Previous {
         self.0 = numbers;
         put_varint(out, record.keys.len() as u64);
         record.keys.iter().for_each(|key| put_sized(out, key));
-        // Do not store the chain hash separately if the body already ends with it. A hash does not
-        // compress, so this saves space.
+        // If the body already ends with the record's running hash (`chain`), do not store that hash
+        // again. Hashes do not compress, so this saves space.
         let is_apart = !record.body.ends_with(&record.chain);
         out.push(is_apart.into());
         put_sized(out, &record.body);
@@ -138,8 +139,9 @@ impl Previous {
         }
     }
 
-    /// Decodes the next record. Returns `None` if the input is invalid. Returns `Some(None)` if no
-    /// key matches the filter, which avoids allocating the record.
+    /// Decodes the next record. Returns `None` if the input is invalid. Returns `Some(None)` if
+    /// none of the record's keys matches the filter; the record is then skipped without allocating
+    /// anything.
     fn decode(
         &mut self,
         input: &mut Input<'_>,
@@ -171,8 +173,8 @@ impl Previous {
                 keys: (0..count)
                     .filter_map(|_| keys.sized().map(<[u8]>::to_vec))
                     .collect(),
-                // With a filter, copy the body. A slice would keep the whole decompressed block in
-                // memory for each record returned.
+                // With a filter, only a few records of the block are returned, so copy their
+                // bodies. A slice would keep the whole decompressed block in memory.
                 body: filter
                     .map_or_else(|| plain.slice_ref(body), |_| Bytes::copy_from_slice(body)),
             }

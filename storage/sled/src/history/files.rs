@@ -1,5 +1,7 @@
-//! Reads and writes the history's files, which consist of checksummed frames. The history is split
-//! into numbered volumes, each with a file of records and, once it is full, an index file.
+//! Reads and writes the history's files, which consist of checksummed frames.
+//!
+//! The history is split into numbered volumes. Each volume has a file of records. A volume that is
+//! full also has an index file.
 
 use crate::Error;
 use crate::checksum::{frame, unframe};
@@ -84,8 +86,9 @@ impl Files {
         Ok(file)
     }
 
-    /// Deletes both files of a volume. The index is deleted first, because the next start finds
-    /// volumes by their data files, and finishes removing any old one that has no index.
+    /// Deletes a volume's index file and its data file, in that order. The order matters if the
+    /// process crashes in between. The next start finds volumes by their data files, so it can
+    /// finish the removal.
     pub(super) fn remove(&self, volume: u64) -> Result<(), Error> {
         for path in [INDEX, BLOCKS].map(|extension| self.name(volume, extension)) {
             match fs::remove_file(&path) {
@@ -151,8 +154,8 @@ impl Files {
         })
     }
 
-    /// Returns the store id, volume number and offset that are mixed into a frame's checksum. A
-    /// frame is therefore only valid at the place where it was written.
+    /// Returns the extra bytes that go into a frame's checksum: the data directory's id, the volume
+    /// number and the offset. A frame is therefore only valid at the place where it was written.
     fn key(&self, position: Position) -> [u8; 32] {
         let mut key = [0; 32];
         key[..16].copy_from_slice(self.store.as_bytes());

@@ -1,5 +1,5 @@
-//! The head frame, which ends every commit of the history. It records how far the history reaches,
-//! and which revisions it does not contain.
+//! The head is a frame of metadata that is written at the end of every commit to the history. It
+//! records the newest and the oldest revision, and the ranges in between that have no records.
 
 use super::{Gap, Through, Void};
 use crate::encoding::{Input, put_sized, put_u64s, put_varint};
@@ -13,7 +13,8 @@ pub(super) struct Head {
     /// The commit's sequence number, which increases with each commit.
     pub(super) sequence: u64,
     pub(super) through: Through,
-    /// The oldest revision that retention has not deleted.
+    /// The oldest revision that is still kept. Older revisions have been deleted to limit the
+    /// history's size or age.
     pub(super) floor: u64,
     pub(super) gaps: Vec<Gap>,
     /// The ranges of revision numbers that were skipped and never used, oldest first.
@@ -33,8 +34,8 @@ impl Default for Head {
 }
 
 impl Head {
-    /// Encodes the head. `known` is the chain hash of the commit's last record. If the head's hash
-    /// is the same, it is omitted to save space.
+    /// Encodes the head. `known` is the running hash of the commit's last record, if the commit has
+    /// records. The head usually has the same hash, and then omits it to save space.
     pub(super) fn encode(&self, known: Option<[u8; 32]>) -> Vec<u8> {
         let Through {
             revision,
@@ -80,8 +81,9 @@ impl Head {
         }
     }
 
-    /// Checks that each revision from the oldest retained one to the newest lies in exactly one of
-    /// the `stored` ranges, the gaps, or the skipped ranges (`voids`).
+    /// Checks that every revision from the oldest to the newest is accounted for exactly once. A
+    /// revision must lie in one of the `stored` ranges, in a gap (its record is missing here), or
+    /// in a void (its number was never used).
     pub(super) fn check_coverage(
         &self,
         stored: impl Iterator<Item = (u64, u64)>,

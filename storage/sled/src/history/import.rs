@@ -1,6 +1,8 @@
-//! Creates and fills gaps in the history. A replica that is restored from a snapshot gets the
-//! history's latest revision and hash, but not the records that led there, and must import them
-//! from other replicas.
+//! Creates and fills gaps in the history.
+//!
+//! A snapshot contains the history's latest revision number and hash, but no records. A replica
+//! that catches up from a snapshot therefore has a gap, and must import the missing records from
+//! other replicas.
 
 use super::writer::settle_keys;
 use super::{Gap, HistoryWriter, Record, Through, Void};
@@ -68,8 +70,9 @@ impl HistoryWriter {
         self.store()
     }
 
-    /// Marks the start of a gap, from `first` up to but not including `next`, as revision numbers
-    /// that were never used. Durable on return.
+    /// Records that the first revisions of a gap were never used, so that there are no records to
+    /// import for them. This applies from `first` up to but not including `next`. The change is
+    /// durable on return.
     ///
     /// # Errors
     /// Returns `Misuse` if no gap starts at `first`, or if `next` is not inside that gap.
@@ -95,14 +98,16 @@ impl HistoryWriter {
         self.store()
     }
 
-    /// Fills the start of a gap with consecutive records, beginning at [`Gap::first`]. Durable on
-    /// return. The gap shrinks accordingly, so an interrupted transfer can resume. If the sending
-    /// replica has already deleted the gap's first revisions, call [`HistoryWriter::drop_before`]
-    /// first.
+    /// Stores records that another replica has sent to fill a gap in this history. They must be
+    /// consecutive, and begin at [`Gap::first`]. They are durable on return. The gap shrinks
+    /// accordingly, so an interrupted transfer can resume.
+    ///
+    /// If the sending replica has already deleted the gap's first revisions, call
+    /// [`HistoryWriter::drop_before`] first.
     ///
     /// # Errors
-    /// Returns `Misuse` if the records are not consecutive, do not start a gap, or extend past its
-    /// end. Returns `Damaged` if the record that closes the gap has the wrong hash.
+    /// Returns `Misuse` if the records are not consecutive, do not begin at the start of a gap, or
+    /// extend past its end. Returns `Damaged` if the last record of the gap has the wrong hash.
     pub fn import(&mut self, records: Vec<Record>) -> Result<(), Error> {
         self.guarded(|writer| writer.fill(records))
     }

@@ -1,8 +1,11 @@
-//! The index of a full history volume, which maps key hashes to the blocks that contain the key. A
-//! hash collision only causes an unnecessary read; it never hides a record.
+//! The index of a full history volume (one of the history's data files). It maps the hash of each
+//! key to the blocks that contain the key. A hash collision only causes an unnecessary read; it
+//! never hides a record.
 //!
-//! The index file consists of pages of sorted postings (pairs of hash and block number), then a
-//! summary of the pages and blocks, and finally the summary's offset.
+//! The index file has three parts:
+//! - pages of sorted postings, which are pairs of a hash and a block number
+//! - a summary of the pages and blocks
+//! - the file offset of that summary
 
 use super::block::Block;
 use super::files::{Files, INDEX, Position};
@@ -16,8 +19,8 @@ const KIND_SUMMARY: u8 = b's';
 /// The number of index entries per page, which makes a page about 1 KiB. Looking up a key reads one
 /// page from each volume's index.
 const PAGE_POSTINGS: usize = 256;
-/// Two needed index pages are fetched with a single read if they are at most this many pages apart.
-/// Reading the pages in between is cheaper than opening the file again.
+/// If a lookup needs two index pages that are at most this many pages apart, both are fetched with
+/// a single read. Reading the pages in between is cheaper than opening the file again.
 const SKIPPED_PAGES_MAX: usize = 16;
 /// How many recent key lookups each volume's index caches.
 const RECENT_LOOKUPS: usize = 16;
@@ -39,8 +42,9 @@ pub(super) struct Index {
     pub(super) revisions: (u64, u64),
     /// The earliest and the latest record time in the volume, in milliseconds since 1970.
     pub(super) wall_ms: (u64, u64),
-    /// A cache of the most recent lookups, as pairs of key hash and result. It helps because some
-    /// keys are looked up with every query, although few volumes contain them.
+    /// A cache of the most recent lookups, as pairs of key hash and result. Some keys are looked up
+    /// with every query, although few volumes contain them. The cache saves reading an index page
+    /// each time.
     recent: Mutex<VecDeque<(u64, Vec<u64>)>>,
     /// The first key hash on each index page, used to find the page for a hash.
     fences: Vec<u64>,
@@ -157,8 +161,8 @@ impl Index {
         Ok(found)
     }
 
-    /// Looks up several key hashes, which must be sorted. Returns a pair of the hash and the
-    /// block's first revision for each block that may contain one of the keys.
+    /// Looks up several key hashes, which must be sorted. Returns one pair for each block that may
+    /// contain one of the keys. The pair holds the key's hash and the first revision of the block.
     pub(super) fn find_all(&self, files: &Files, hashes: &[u64]) -> Result<Vec<(u64, u64)>, Error> {
         let mut pages: Vec<usize> = Vec::new();
         for hash in hashes {
