@@ -1,6 +1,9 @@
-//! Handles interfaces that got their addresses in advance, together with another interface of the
-//! same sandbox. The runtime never sends a DEL for an interface that it has not added. So until
-//! their own ADD arrives, they are released together with any other interface of the sandbox.
+//! Handles interfaces that got their addresses in advance, during the ADD for another interface of
+//! the same sandbox.
+//!
+//! The runtime may never send an ADD for such an interface, and then it sends no DEL either. So
+//! until its own ADD arrives, the interface is released as soon as any other interface of the
+//! sandbox is released.
 
 use super::bind::Lending;
 use super::ending::{self, Ending};
@@ -12,9 +15,11 @@ use crate::row::{AddressState, Allocation, BOUND_AHEAD, Change, ClaimState};
 use crate::version::MACHINES;
 use std::sync::Arc;
 
-/// Finds an allocation that was made in advance for this ADD's interface, but under another network
-/// name. The names can differ because a pod refers to networks by their Kubernetes objects, whereas
-/// the plugin sees only the name inside the CNI configuration.
+/// Finds an allocation that was made in advance for this ADD's interface, but under a different
+/// network name.
+///
+/// The advance allocation uses the name of the Kubernetes object that the pod refers to. The ADD
+/// uses the name inside the CNI configuration, which can differ.
 pub(super) fn under_another_name(
     context: &Context,
     command: &Bind,
@@ -38,8 +43,8 @@ pub(super) fn under_another_name(
     its.min_by_key(|row| row.generation).cloned()
 }
 
-/// Transfers an allocation that was made in advance to this ADD. It is stored under the network
-/// name that the runtime uses, with a new generation.
+/// Hands an allocation that was made in advance over to this ADD. The allocation gets a new
+/// generation, and is stored under the ADD's network name.
 pub(super) fn take_over(context: &Context, command: &Bind, ahead: &Arc<Allocation>) -> Decided {
     if command.addresses != ahead.addresses {
         let address = command.addresses.first().or(ahead.addresses.first());
@@ -96,8 +101,8 @@ pub(super) fn take_over(context: &Context, command: &Bind, ahead: &Arc<Allocatio
     })
 }
 
-/// Releases the allocations that were made in advance for the same sandboxes as `ended`. The caller
-/// releases `ended` itself.
+/// `ended` lists allocations that the caller is releasing. This function also releases the other
+/// interfaces of those sandboxes that got their addresses in advance and have had no ADD yet.
 pub(super) fn end(context: &Context, changes: &mut Vec<Change>, ended: &[Arc<Allocation>]) {
     let mut ahead: Vec<Arc<Allocation>> = Vec::new();
     for allocation in ended {

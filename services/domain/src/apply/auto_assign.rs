@@ -1,6 +1,10 @@
-//! Sets the default of [`crate::row::Notes::auto_assign`]. If a vSwitch gets a special purpose
-//! while another vSwitch is the main pod network, it stops serving pods that do not request it.
-//! That choice is stored, so that restricting or deleting another vSwitch later does not undo it.
+//! Sets the default of [`crate::row::Notes::auto_assign`], which decides whether a vSwitch serves
+//! pods that do not request it.
+//!
+//! A command can show that a vSwitch is meant only for some pods, for example by announcing its
+//! addresses. If another vSwitch is the main pod network, auto-assignment is then turned off. This
+//! decision is stored, so that it does not change when another vSwitch is later restricted or
+//! deleted.
 
 use super::Context;
 use crate::address::NetworkKind;
@@ -11,9 +15,11 @@ use crate::row::{Change, PodNetworking, VSwitch};
 use crate::version::LOSSES;
 use std::sync::Arc;
 
-/// Turns off auto-assignment for the vSwitches that get a special purpose through this command, by
-/// extending `changes`. On the upgrade to cluster version 11, it also stores the values that were
-/// inferred until then.
+/// Appends changes that turn off auto-assignment for each vSwitch that this command dedicates to
+/// particular pods.
+///
+/// Before cluster version 11, the setting was inferred instead of stored. So the upgrade to that
+/// version also stores the inferred values.
 pub(super) fn set_defaults(context: &Context, command: &Command, changes: &mut Vec<Change>) {
     let ledger = context.ledger;
     let is_stored = ledger.version() >= LOSSES;
@@ -32,7 +38,8 @@ pub(super) fn set_defaults(context: &Context, command: &Command, changes: &mut V
         if row.auto_assign().is_some() || row.kind != NetworkKind::Routed {
             continue;
         }
-        // Skip unaffected vSwitches early, because comparing every pair would delay the log.
+        // Skip unaffected vSwitches early. Comparing every pair of vSwitches would slow down the
+        // application of the log.
         if !is_upgrade && !may_get_a_purpose(row, changes) {
             continue;
         }
@@ -59,8 +66,8 @@ fn rows_after(ledger: &Ledger, changes: &[Change]) -> Vec<Arc<VSwitch>> {
     rows
 }
 
-/// Returns the other vSwitches that this vSwitch's nodes can use, and that still serve pods without
-/// an explicit vSwitch.
+/// Returns the other vSwitches that are available to the same nodes as `row`, and that still have
+/// auto-assignment turned on.
 fn open_neighbours<'a>(
     ledger: &Ledger,
     row: &VSwitch,
@@ -98,9 +105,9 @@ fn may_get_a_purpose(row: &VSwitch, changes: &[Change]) -> bool {
     row.outside.is_announced() || changes.iter().any(concerns_it)
 }
 
-/// Returns true if the changes show that `row` is meant only for some pods, for example because it
-/// is now announced or a PodNetworking rule lists it. For a vSwitch that already has pods, only
-/// announcing it counts.
+/// Returns true if the changes show that the vSwitch `row` is meant only for some pods. Examples
+/// are that its addresses are now announced, or that a PodNetworking rule now lists it. If the
+/// vSwitch already has pods, only the first of these counts.
 fn gets_a_purpose(ledger: &Ledger, row: &VSwitch, other: &VSwitch, changes: &[Change]) -> bool {
     let before = ledger.vswitch(row.id);
     let was_announced = before.is_some_and(|before| before.outside.is_announced());
@@ -120,8 +127,9 @@ fn gets_a_purpose(ledger: &Ledger, row: &VSwitch, other: &VSwitch, changes: &[Ch
             let names = |rule: &Option<Arc<PodNetworking>>, id| {
                 rule.iter().any(|rule| rule.spec.vswitches.contains(&id))
             };
-            // A rule may also list the main pod network. So here `row` does not count as special
-            // merely because a larger, restricted vSwitch exists.
+            // A rule may list the main pod network too, so being listed is not enough. `other` must
+            // also clearly be the main pod network. A larger vSwitch that is restricted to some
+            // namespaces does not qualify here.
             names(after, row.id)
                 && !names(before, row.id)
                 && !names(after, other.id)

@@ -31,7 +31,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The maximum number of addresses of one IP family in a cloud job. It is the cloud's limit for one
-/// call. A job that adds only IPv4 addresses may have more.
+/// API call. As an exception, a job that adds only IPv4 addresses may exceed it.
 pub const JOB_ADDRESSES_MAX: usize = 10;
 
 pub(super) fn decide(context: &Context, command: &BeginJob) -> Decided {
@@ -273,8 +273,8 @@ fn of_a_cloud<'a>(context: &Context<'a>, id: VSwitchId) -> Result<&'a Arc<VSwitc
     }
 }
 
-/// Checks that a list with a static address contains all addresses of that claim and no others.
-/// This ensures that a claim's addresses always move together.
+/// Checks that a claim's addresses always move together. If the list contains a static address, it
+/// must consist of exactly the addresses of that claim.
 fn whole_claim(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
     let claims = addresses
         .iter()
@@ -292,8 +292,9 @@ fn whole_claim(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Like `whole_claim`, but from cluster version 10 on it also accepts the complete addresses of
-/// several claims. Used when adding addresses to an ENI.
+/// Checks that a claim's addresses are added to an ENI together. From cluster version 10 on, the
+/// list may contain several claims, each with all of its addresses. Otherwise this is the same as
+/// `whole_claim`.
 fn whole_claims(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
     let is_whole = |at: &IpAddr| {
         context
@@ -307,8 +308,8 @@ fn whole_claims(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> 
     whole_claim(context, addresses)
 }
 
-/// Returns the current state of an address that can be added to an ENI, because it is free, or
-/// static and on no ENI. Otherwise returns an error.
+/// Checks that the address can be added to an ENI, and returns its current state. The address must
+/// be free, or be a static address that is on no ENI.
 fn homeless(context: &Context, address: IpAddr) -> Result<Option<AddressState>, Refusal> {
     match context.ledger.address_state(address) {
         Some(held @ AddressState::Held { on: None, .. }) if context.ledger.version() >= STATIC => {
@@ -319,9 +320,11 @@ fn homeless(context: &Context, address: IpAddr) -> Result<Option<AddressState>, 
     }
 }
 
-/// Checks the node's total address capacity. From cluster version 8 on, nodes in pools skip this
-/// check and rely on the limit of each ENI. The total also counts trunk members, so it could reject
-/// a pod whose ENI still had room.
+/// Checks that the addresses fit within the node's total capacity.
+///
+/// From cluster version 8 on, nodes in pools skip this check, and only the limit of each ENI
+/// applies. The total includes the addresses of trunk member ENIs, so it could reject a pod
+/// although the pod's ENI had room.
 fn check_total(
     context: &Context,
     node: &nodes::Entry,
@@ -373,11 +376,12 @@ fn take_back(context: &Context, eni: &Eni, job: &Job) -> Result<Vec<Change>, Ref
             Some(AddressState::Idle { node, eni: on }) if *node == eni.node && *on == eni.id => {}
             Some(AddressState::Held { on: Some(on), .. })
                 if on.node == eni.node && Some(&on.eni) == eni.id.as_ref() => {}
-            // The address belonged to another job, which the ENI's deletion cancels.
+            // The address belongs to another job. Deleting the ENI cancels that job.
             Some(AddressState::Reserved { .. } | AddressState::Releasing { .. })
                 if job.work == Work::DeleteEni => {}
-            // The address was released recently, and is on a removed node's ENI. The deletion need
-            // not wait, because the cooling period starts again afterwards.
+            // The address was released recently, and its ENI belonged to a node that has been
+            // removed. The ENI can be deleted at once, because the address gets a new cooling
+            // period afterwards.
             Some(AddressState::Cooling {
                 node: Some(NO_NODE),
                 ..

@@ -41,9 +41,10 @@ pub(super) fn decide(context: &Context, command: &Bind) -> Decided {
     decide_by(context, command, Lending::None)
 }
 
-/// Decides an ADD for addresses that were lent to the node's agent. If the agent has already given
-/// them to the sandbox, they replace any allocation that the ledger has for that interface on this
-/// node.
+/// Decides an ADD for addresses that were lent to the node's agent.
+///
+/// The agent may have given the addresses to the sandbox already. In that case, they replace any
+/// allocation that the ledger has for the same interface on this node.
 pub(super) fn decide_lent(context: &Context, command: &BindLent) -> Decided {
     let bind = &command.bind;
     if bind.session.is_none() {
@@ -104,8 +105,8 @@ fn decide_by(context: &Context, command: &Bind, lending: Lending) -> Decided {
 
     let mut allocation = allocation(context, command, &wanted);
     if let Lending::Given { wall_ms } = lending {
-        // Record when the agent actually assigned the addresses. `bound_at_ms` only shows when the
-        // ledger learned of it.
+        // `bound_at_ms` only shows when the ledger learned of the assignment. So use
+        // `bound_wall_ms` to record when the agent actually made it.
         allocation.bound_wall_ms = wall_ms.min(context.wall_ms);
     }
     let allocation = Arc::new(allocation);
@@ -147,8 +148,8 @@ fn check_static(context: &Context, node: &nodes::Entry, command: &Bind) -> Resul
     }
 }
 
-/// Refuses a retried ADD if, after a restore, a node has reported another sandbox that uses the
-/// same addresses.
+/// Refuses a retried ADD if another sandbox uses the same addresses. This can happen when a node
+/// reports its running pods after a restore.
 fn check_alone(context: &Context, bound: &Allocation) -> Result<(), Refusal> {
     match recovering::other_user(context, &bound.addresses, Some(&bound.key)) {
         None => Ok(()),
@@ -162,9 +163,9 @@ fn check_alone(context: &Context, bound: &Allocation) -> Result<(), Refusal> {
 
 /// Answers a repeated ADD with the existing allocation.
 ///
-/// If the runtime invoked the plugin again, the allocation gets the newer invocation time, so that
-/// a DEL from before that time cannot release it. An allocation that was made in advance also gets
-/// the parameters of this ADD.
+/// If the runtime invoked the plugin again, the allocation gets the newer invocation time. A DEL
+/// from before that time can then no longer release it. If the allocation was made in advance, it
+/// also gets the parameters of this ADD.
 fn repeated(command: &Bind, bound: Arc<Allocation>) -> Decision {
     let parameters = match bound.parameters {
         BOUND_AHEAD => command.parameters,
@@ -242,7 +243,7 @@ fn end(
     }
     if before.key != command.key {
         changes.push(ending::row_removed(before));
-        // Leave a tombstone, so that a delayed ADD of the replaced sandbox is refused.
+        // Record the replaced sandbox as deleted, so that a delayed ADD for it is refused.
         let (boot, invoked_at_ms) = match before.node == command.node {
             true => (&command.boot, command.invoked_at_ms),
             false => (&before.boot, before.invoked_at_ms),

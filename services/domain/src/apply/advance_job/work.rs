@@ -85,9 +85,11 @@ impl<'a> Working<'a> {
         self.context.ledger.node(id)
     }
 
-    /// Records on the ENI that a detach call with an unknown outcome could detach it again if it
-    /// returns to the same instance soon. If such calls exist for two different instances, the
-    /// record applies to every instance.
+    /// Copies the risk of a delayed detach from the job to the ENI's row.
+    ///
+    /// If a detach call has an unknown outcome, it may still take effect. So the ENI must not
+    /// return to that instance until the call has expired. If there are such calls for two
+    /// different instances, the ENI must avoid all instances until then.
     pub(super) fn remember_late_detach(&mut self) {
         let now_ms = self.context.now_ms;
         let before = { self.eni.late_detach.take() }.filter(|late| now_ms < late.until_ms);
@@ -126,8 +128,12 @@ impl<'a> Working<'a> {
         has_one.then_some(claim)
     }
 
-    /// Sorts addresses of one IP family so that the best partners for the addresses in `there` come
-    /// first. A claim's address can be paired only with the same claim's other address.
+    /// Sorts addresses of one IP family by how well they pair with `there`, which holds the
+    /// addresses of the other family that are on the ENI.
+    ///
+    /// A static address pairs only with the other address of the same claim. So the order is:
+    /// static addresses whose partner is in `there`, then dynamic addresses, then the remaining
+    /// static ones.
     pub(super) fn partners_first(
         &self,
         mut addresses: Vec<IpAddr>,
@@ -141,9 +147,11 @@ impl<'a> Working<'a> {
         addresses
     }
 
-    /// Records that `owner`, which is another resource in the cloud, has taken an address of the
-    /// job's claim. Does nothing if the job covers several claims. Those are retried one by one,
-    /// which shows the affected claim.
+    /// Records that an address of the job's claim was taken by `owner`, which is another resource
+    /// in the cloud.
+    ///
+    /// Does nothing if the job covers several claims, because it is unknown which of them is
+    /// affected. Those claims are later retried one by one.
     pub(super) fn lose(&mut self, owner: &Owner) {
         if self
             .claim()
@@ -170,8 +178,9 @@ impl<'a> Working<'a> {
         })
     }
 
-    /// Removes the addresses from the job, because the cloud has confirmed that they are on the
-    /// ENI. They become warm (pre-allocated), or are kept for their claim.
+    /// Records that the cloud has confirmed these addresses on the ENI, and removes them from the
+    /// job. Dynamic addresses become warm (pre-allocated). Static addresses are kept for their
+    /// claim.
     pub(super) fn idle(&mut self, addresses: &[IpAddr]) {
         if !addresses.is_empty() {
             self.lost = Some(None);
@@ -184,9 +193,12 @@ impl<'a> Working<'a> {
         self.leave(addresses);
     }
 
-    /// Removes the addresses from the job, because the cloud has confirmed that they are not on the
-    /// ENI. They become free, unless they belong to a claim or are listed in `foreign`. If their
-    /// node was removed, they first wait for the cooling period.
+    /// Records that the cloud has confirmed that these addresses are not on the ENI, and removes
+    /// them from the job.
+    ///
+    /// Static addresses stay with their claim, and addresses in `foreign` are marked as used
+    /// outside Berth. The rest become free. If their node was removed, they first wait for the
+    /// cooling period.
     pub(super) fn free(&mut self, addresses: &[IpAddr], foreign: &[IpAddr]) {
         let is_parking =
             self.eni.node == NO_NODE && !matches!(self.job.work, Work::DeleteEni | Work::MoveEni);
@@ -208,9 +220,10 @@ impl<'a> Working<'a> {
         self.leave(addresses);
     }
 
-    /// Returns static addresses to their claim after they have left the ENI, although a delayed
-    /// call may still take effect. The job records them in `left`, so that they are not added to
-    /// this ENI again too early.
+    /// Returns the job's static addresses to their claim, without waiting for the job to end.
+    ///
+    /// The addresses have left the ENI, but an earlier call to remove them may still take effect.
+    /// So the job lists them in `left`, which keeps them from returning to this ENI too early.
     pub(super) fn let_go(&mut self) {
         let addresses = self.job.addresses.clone();
         let mut claims = addresses
@@ -222,8 +235,8 @@ impl<'a> Working<'a> {
         }
     }
 
-    /// Returns a function that gives a static address the state `Held` on the ENI `on`. For a
-    /// dynamic address, that function returns `None`.
+    /// Returns a function that maps an address to its new state. A static address becomes `Held` on
+    /// the ENI `on`. A dynamic address maps to `None`.
     fn kept(&self, on: Option<OnEni>) -> impl Fn(IpAddr) -> Option<AddressState> + use<'a> {
         let ledger = self.context.ledger;
         move |address| {
@@ -259,8 +272,8 @@ impl<'a> Working<'a> {
         for address in addresses {
             let before = self.context.ledger.address_state(*address);
             let mut after = after(*address);
-            // An older release may have left an address in a job although a node reported a running
-            // pod with it. Keep such an address from being reassigned.
+            // After a restore, a node may report a running pod whose address is in a job. Older
+            // releases left such an address in the job. Make sure that no other pod gets it now.
             if self.context.ledger.version() >= INTEGRITY
                 && !matches!(after, AddressState::Releasing { .. })
             {

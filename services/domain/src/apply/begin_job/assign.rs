@@ -64,8 +64,8 @@ pub(super) fn check_room(
     Ok(())
 }
 
-/// Refuses to add addresses that an earlier call with an unknown outcome could still remove from
-/// this ENI.
+/// Refuses to add an address to this ENI if an earlier API call could still remove it again. That
+/// is the case while the outcome of that call is unknown.
 fn never_taken_back(context: &Context, eni: &Eni, addresses: &[IpAddr]) -> Result<(), Refusal> {
     let jobs = context.ledger.jobs_of(eni.node);
     let mut left = jobs

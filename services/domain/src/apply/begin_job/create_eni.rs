@@ -70,9 +70,9 @@ pub(super) fn planned(
     Ok(begun(job, changes))
 }
 
-/// Refuses to create a shared ENI with a static address, because an ENI's primary address can never
-/// move elsewhere. An ENI for a single pod may have a static address, because the whole ENI moves
-/// with it.
+/// Refuses to create a shared ENI with a static address. That address would become the ENI's
+/// primary address, which can never move to another ENI. An ENI for a single pod may have a static
+/// address, because the whole ENI can move.
 fn static_alone(context: &Context, node: &nodes::Entry, asked: &Asked) -> Result<(), Refusal> {
     let is_shared = node.row.addresses_per_eni != 1 && asked.kind != EniKind::Member;
     let mut claims = { asked.addresses }

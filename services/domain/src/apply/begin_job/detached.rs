@@ -35,8 +35,8 @@ pub(super) fn assign(context: &Context, number: EniNumber, addresses: &[IpAddr])
     let vswitch = of_a_cloud(context, eni.vswitch)?;
     paired(vswitch, addresses)?;
     whole_claims(context, addresses)?;
-    // Do not add addresses to an ENI whose primary address is static. That ENI must be able to move
-    // to its pod's node, which other claims' addresses would prevent.
+    // If the ENI's primary address is static, the whole ENI must be able to move to that claim's
+    // pod. Addresses of other claims would prevent that, so do not add any.
     let is_shareable = eni.kind == EniKind::Secondary && !is_claimed(context, &[eni.primary]);
     if !is_claimed(context, addresses) || !is_shareable {
         let reason = "an ENI without a node takes only a claim's addresses, and only if it is not one pod's own";

@@ -10,8 +10,9 @@ use crate::outcome::Refusal;
 use crate::row::{AddressState, Change, Eni, EniKind, EniState, Job, NO_NODE, OnEni, Work};
 use std::sync::Arc;
 
-/// Starts a job that detaches an ENI which no pod uses. If the ledger already has the ENI on no
-/// node, the job detaches it from the instance that it is still attached to.
+/// Starts a job that detaches an ENI that no pod uses. The ledger may already list the ENI as being
+/// on no node, although the cloud still has it on an instance. The job then detaches it from that
+/// instance.
 pub(super) fn decide(context: &Context, eni: &Arc<Eni>) -> Decided {
     let ledger = context.ledger;
     recovering::has_reported(context, eni.node)?;

@@ -12,8 +12,8 @@ use crate::row::{
 use crate::version::INTEGRITY;
 use std::sync::Arc;
 
-/// Starts a job that moves the ENI to `node`. If a pod still has the ENI, `holder` must be the
-/// generation of that pod's allocation, which is then released.
+/// Starts a job that moves the ENI to `node`. If a pod still uses the ENI, that pod's allocation is
+/// released. In that case, `holder` must be the allocation's generation.
 pub(super) fn come(
     context: &Context,
     node: &nodes::Entry,
@@ -38,8 +38,10 @@ pub(super) fn come(
     Ok(begun(job, changes))
 }
 
-/// Starts a job that detaches the ENI from `node` and keeps it. `node` may be [`NO_NODE`] if a
-/// delayed call may have attached the ENI to some instance.
+/// Starts a job that detaches the ENI from `node` without deleting it.
+///
+/// `node` may be [`NO_NODE`]. That is for an ENI that should be detached already, but that a
+/// delayed API call may have attached to some instance.
 pub(super) fn stay(context: &Context, node: NodeId, number: EniNumber) -> Decided {
     let ledger = context.ledger;
     if let Some(eni) = ledger
@@ -143,7 +145,7 @@ fn moving(context: &Context, eni: &Eni, to: NodeId) -> (Eni, Job) {
     (after, job)
 }
 
-/// Describes this node as the place that a moving ENI is detached from.
+/// Returns the node's ID and instance, to record where a moving ENI is detached from.
 pub(in crate::apply) fn origin(node: &Node) -> Origin {
     Origin {
         node: node.id,

@@ -78,8 +78,10 @@ pub(super) fn holder<'a>(
 }
 
 /// Returns the changes that release the claim's current allocation, and give its addresses the
-/// state `after`. They include a tombstone, so that a delayed ADD of that sandbox is refused. A
-/// delayed DEL has no effect.
+/// state `after`.
+///
+/// The changes also record the sandbox as deleted (a tombstone), so that a delayed ADD for it is
+/// refused. A delayed DEL has no effect.
 pub(super) fn ended(
     context: &Context,
     (claim, holder): (&Arc<Claim>, &Arc<Allocation>),

@@ -1,6 +1,6 @@
-//! Starts a cloud job that removes unused addresses from an ENI. They must be warm (pre-allocated),
-//! or belong to a claim without a pod. Addresses that are in use or were just released are never
-//! removed.
+//! Starts a cloud job that removes unused addresses from an ENI. Each address must be warm
+//! (pre-allocated), or belong to a claim that has no pod. Addresses that are in use or were just
+//! released are never removed.
 
 use super::{begun, detached, in_use, job, one_call, take_back, whole_claim};
 use crate::apply::{Context, Decided, invalid, recovering};

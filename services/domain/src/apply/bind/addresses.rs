@@ -17,11 +17,14 @@ use std::sync::Arc;
 /// that the address has no row, and so is free.
 pub(super) type Places = Vec<(IpAddr, Option<AddressState>)>;
 
-/// Checks that the pod may get each chosen address, and returns their current states.
+/// Checks that the pod may get each chosen address, and returns the addresses with their current
+/// states.
 ///
 /// An address must be free, pre-allocated to this node, or owned by the pod's claim. An address
-/// that is lent to the agent can be used only if the agent offers it. Otherwise the leader's choice
-/// was stale, and `Refusal::Taken` makes it choose again.
+/// that is lent to the agent can be used only if the agent offers it.
+///
+/// If an address fails this check, the leader chose it from outdated state. The result is then
+/// `Refusal::Taken`, and the leader chooses again.
 pub(super) fn check(
     context: &Context,
     command: &Bind,
@@ -60,8 +63,8 @@ pub(super) fn check(
                 is_heard && *node == command.node && *eni == command.eni
             }
             _ if lending != Lending::None => false,
-            // A free address can be assigned directly only without a managed ENI. In a cloud, a job
-            // must first add it to the ENI.
+            // A free address can be assigned directly, unless the pod uses an ENI that Berth
+            // manages. In that case, a cloud job must first add the address to the ENI.
             (_, None | Some(AddressState::Free { .. })) => !of_the_cloud,
             (_, Some(AddressState::Idle { node, eni })) => {
                 *node == command.node && *eni == command.eni
@@ -76,8 +79,8 @@ pub(super) fn check(
     Ok(places)
 }
 
-/// Returns true if a claim's unused address is where this ADD needs it: on the pod's ENI, or on no
-/// ENI if the pod does not use a managed ENI.
+/// Returns true if a claim's unused address is where this ADD needs it. If the pod uses an ENI that
+/// Berth manages, the address must be on that ENI. Otherwise it must be on no ENI.
 fn is_here(command: &Bind, on: Option<&OnEni>, of_the_cloud: bool) -> bool {
     match on {
         Some(on) => on.node == command.node && Some(&on.eni) == command.eni.as_ref(),
