@@ -112,8 +112,9 @@ fn with_names(command: Command, parent: &str) -> Command {
     command.mut_subcommands(|verb| with_names(verb, &own))
 }
 
-/// Returns the names of objects of the kind `noun` that start with `typed`. Returns none if the
-/// cluster cannot be reached, because printing an error would garble the prompt.
+/// Returns the names that start with `typed`, among the objects of the kind `noun`. If the cluster
+/// cannot be reached, returns an empty list and prints no error, because an error would garble the
+/// prompt.
 fn candidates(noun: &str, typed: &str) -> Vec<CompletionCandidate> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

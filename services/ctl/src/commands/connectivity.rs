@@ -81,8 +81,8 @@ impl Connectivity {
                     outcome = outcome => outcome.unwrap_or_else(|_| Err(unfinished())),
                 }
             }
-            // Skip the cleanup. The namespace with this fixed name may belong to another running
-            // test, and must not be deleted.
+            // Creating the namespace with the fixed name failed, so it may belong to another test
+            // that is still running. Return without the cleanup, which would delete it.
             Err(error) if workload.namespace == networks::NAMESPACE => {
                 return Err(Error::with_remedy(
                     error.sentence(),

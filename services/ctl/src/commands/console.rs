@@ -78,8 +78,9 @@ fn sign_in(token: &str, client: Client) -> SignIn {
     })
 }
 
-/// Builds the console session for the user, deriving the permissions as the servers do. The role
-/// comes from the certificate's name, and servers that require no certificate allow everything.
+/// Builds the console session for the user. The permissions follow the same rules as on the
+/// servers: the certificate's name determines the user's role. If the servers require no
+/// certificate, the user may do everything.
 fn user(client: &Client) -> berth_console::Session {
     let name = client.own_name().unwrap_or_else(|| "local".into());
     berth_console::Session {

@@ -110,8 +110,10 @@ impl Item for Named {
     }
 }
 
-/// Fills in `connection` from the context named with `--context`, or else from the current context.
-/// When berthctl runs as a kubectl plugin, its current context is ignored, because kubectl's
+/// Fills in `connection` from the saved context that `--context` names, or else from berthctl's
+/// current context.
+///
+/// When berthctl runs as a kubectl plugin, it ignores its own current context, because kubectl's
 /// context selects the cluster.
 pub fn apply(matches: &ArgMatches, connection: &mut Connection) -> Result<(), Error> {
     let name = connection.context.as_deref();

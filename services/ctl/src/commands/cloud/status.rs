@@ -17,8 +17,8 @@ LEVEL changes automatically when cloud calls fail or recover. \"careful\": Berth
 only warm addresses, and an occasional call tests whether the cloud is back. Requests that the cloud rejected are listed at every level,
 with account-wide problems first.";
 
-/// Show the leader's cloud API calls: which are running, which are rate-limited, and why any are
-/// paused
+/// Show the leader's cloud API calls: which are running, which are rate-limited, and which are
+/// paused and why
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Status {}

@@ -34,14 +34,14 @@ pub struct Verify {
     /// The instance's region, for example cn-hangzhou
     #[arg(long, value_name = "REGION", value_parser = region)]
     region: RegionId,
-    /// A running ECS instance that is in no cluster, and has only its primary ENI
+    /// A running ECS instance that does not belong to any cluster, and has only its primary ENI
     #[arg(long, value_name = "ID", value_parser = instance)]
     instance: InstanceId,
-    /// The vSwitch of the test ENIs, best an unused one [default: the instance's]
+    /// The vSwitch for the test ENIs, preferably an unused one [default: the instance's vSwitch]
     #[arg(long, value_name = "ID", value_parser = vswitch)]
     vswitch: Option<CloudVSwitchId>,
-    /// A security group of the test ENIs; give two to test a change of groups [default: the
-    /// instance's]
+    /// A security group for the test ENIs; give two to also test changing an ENI's groups [default:
+    /// the instance's groups]
     #[arg(long = "security-group", value_name = "ID", value_parser = security_group)]
     security_groups: Vec<SecurityGroupId>,
     /// Only show the plan

@@ -110,8 +110,8 @@ fn agents(kubectl: &Kubectl, namespace: Option<&str>) -> Result<Value, Error> {
     }
 }
 
-/// Chooses up to two nodes for the test. The nodes in `named` are used first, and any remaining
-/// places are filled with ready nodes. Worker nodes are preferred, and then a second node in a
+/// Chooses up to two nodes for the test. The nodes in `named` come first. If there are fewer than
+/// two, we add ready nodes. We prefer untainted worker nodes, and among those a second node in a
 /// different zone than the first.
 fn choose(nodes: &[Node], named: &[String]) -> Result<(Node, Option<Node>), Error> {
     if named.len() > 2 || named.len() == 2 && named[0] == named[1] {

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use berth_conventions::beside::{Beside, Serve};
 
-/// The fixed name of the test namespace. An installation can list it in `optInNamespaces`, which is
-/// impossible for the random names that are used otherwise.
+/// A fixed name for the test namespace. The test normally uses a random name. But to test Berth
+/// alongside another pod network, an administrator may have to list the namespace in the Helm value
+/// `network.beside.optInNamespaces`. That requires a name that is known in advance.
 pub const NAMESPACE: &str = "berth-connectivity";
 
 /// Describes which pod networks the connectivity test can put its pods on.
@@ -14,8 +15,8 @@ pub const NAMESPACE: &str = "berth-connectivity";
 pub enum Networks {
     /// Berth is the cluster's only pod network.
     Only,
-    /// The cluster has two pod networks, but all test pods get the same one. Contains the
-    /// explanation for the user.
+    /// The cluster has two pod networks, but all test pods end up on the same one. The string
+    /// explains to the user why.
     OneOfTwo(&'static str),
     /// Both networks can be tested, because pods in any namespace can choose Berth with an
     /// annotation.

@@ -23,13 +23,13 @@ pub(super) enum Pod {
     Near,
     /// A server pod on the second node. It is also reachable through a node port and a host port.
     Far,
-    /// This pod and the next two use the host network, so their probes test connections that start
-    /// on the node itself.
+    /// A host-network pod on the first node. `SecondHost` and `ControlPlaneHost` do the same on the
+    /// other nodes. Their probes test connections that start on the node itself.
     FirstHost,
     SecondHost,
     ControlPlaneHost,
-    /// This pod and the next one use the other pod network. They run on the first and the second
-    /// node, respectively.
+    /// A pod on the first node that uses the other pod network instead of Berth's. `OtherFar` does
+    /// the same on the second node.
     OtherNear,
     OtherFar,
 }
@@ -371,8 +371,9 @@ impl Family<'_> {
     }
 }
 
-/// Returns advice for fixing the failed paths. If pods cannot reach each other directly, no advice
-/// is given for the failures that follow from that, such as those of Services.
+/// Returns advice for fixing the failed paths. If pods cannot reach each other directly, then paths
+/// through Services or DNS fail as a consequence. In that case we leave out the advice for those
+/// paths.
 pub fn advice(paths: &[Path]) -> Vec<&'static str> {
     let failed = paths.iter().filter(|path| path.result == Outcome::Failed);
     let mut layers: Vec<Layer> = failed.map(|path| path.layer).collect();

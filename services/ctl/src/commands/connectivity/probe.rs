@@ -1,8 +1,9 @@
-//! The hidden server and client commands that run inside the connectivity test's pods, so that the
-//! image needs no shell or other tools.
+//! Implements the hidden server and client commands that run inside the connectivity test's pods.
+//! Because they are part of berthctl, the pods' image needs no shell or other tools.
 //!
 //! The server sends its name on one line to each new connection, and then echoes what it receives.
-//! A newer berthctl may run these commands in an older image, so any new option or JSON field must
+//!
+//! The user's berthctl may be newer than the one in the image. So any new option or JSON field must
 //! have a default.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -194,8 +195,8 @@ impl Probe {
     }
 }
 
-/// Reads the line in which the test server sends its name. The temporary buffer cannot lose any
-/// data, because the server sends nothing more until it receives something.
+/// Reads the line in which the test server sends its name. Dropping the `BufReader` afterwards
+/// loses no data, because the server sends nothing more until the client writes.
 fn greeting(stream: &TcpStream) -> io::Result<String> {
     let mut line = String::new();
     BufReader::new(stream.take(GREETING_BYTES_MAX)).read_line(&mut line)?;

@@ -34,9 +34,9 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Chooses a random namespace name and host port, so that several tests can run at once. The
-    /// fixed name [`NAMESPACE`] is used instead if only that namespace can opt in to Berth's
-    /// network.
+    /// Chooses a random namespace name and host port, so that several tests can run at once. If
+    /// [`NAMESPACE`] is the only namespace whose pods may opt in to Berth's network, that fixed
+    /// name is used instead.
     pub fn new(kubectl: Kubectl, networks: Networks) -> Self {
         let random = blake3::hash(berth_client::request_id().as_bytes());
         let [high, low, ..] = *random.as_bytes();
@@ -102,8 +102,9 @@ impl Workload {
             };
             let mut object = self.pod(pod, node, agent);
             if cluster.networks.has_both() && !pod.is_on_host() && !pod.is_on_other_network() {
-                // Opt the pod in to Berth's network. This annotation does so without naming a
-                // subnet, and the claim that it creates is deleted with the pod.
+                // Put the pod on Berth's network by requesting a static address. Unlike other
+                // annotations, this one needs no subnet name. The value "delete" releases the
+                // address when the pod is deleted.
                 object["metadata"]["annotations"] = json!({"berth.io/static-address": "delete"});
             }
             objects.push(object);
@@ -298,8 +299,9 @@ impl Workload {
         }
     }
 
-    /// Builds the error for a test pod that has not started in time. The error includes the pod's
-    /// last warning event, because the events are deleted with the namespace.
+    /// Builds the error for a test pod that has not started in time. The error quotes the pod's
+    /// last warning event. The user could not look that event up later, because it is deleted with
+    /// the test namespace.
     fn not_started(&self, pod: &Value) -> Error {
         let events = self.get("events").unwrap_or_default();
         let is_its_warning = |event: &&Value| {

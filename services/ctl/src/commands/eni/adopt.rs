@@ -15,8 +15,8 @@ Example:
 Make sure first that no other cluster uses the ENI, such as the original of a drill. Berth then treats it as its own, and deletes it once
 no pod or claim has an address on it.";
 
-/// Take over an ENI that `check --cloud` lists as orphan or unowned, or the extra addresses of a
-/// known one
+/// Take over an ENI that `check --cloud` lists as "orphan" or "unowned". For an ENI that Berth
+/// already knows, take over the addresses that Berth has not recorded
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Adopt {

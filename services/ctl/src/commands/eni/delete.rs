@@ -15,8 +15,8 @@ Example:
 
 Make sure first that no other cluster keeps static addresses on the ENI, such as the original of a drill.";
 
-/// Delete a detached ENI that `check --cloud` lists as orphan or unowned. Fails if a claim has one
-/// of its addresses
+/// Delete a detached ENI that `check --cloud` lists as "orphan" or "unowned". Fails if one of the
+/// ENI's addresses belongs to a claim
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Delete {

@@ -4,8 +4,8 @@
 use std::io::{BufRead, Error, ErrorKind, Read, Result};
 use std::iter::from_fn;
 
-/// The maximum length of an input line. The servers accept reports of up to 2 MiB, and a report's
-/// JSON form is longer than that.
+/// The maximum length of an input line. The servers accept reports of up to 2 MiB. This limit is
+/// higher, because a report takes more space as JSON.
 const LINE_BYTES_MAX: usize = 8 << 20;
 
 /// Returns an iterator over the lines of `input`. The lines keep their line endings, and the first
