@@ -44,8 +44,9 @@ pub struct Overlay {
     /// next update compares the whole plan with the kernel.
     applied: Option<(Underlay, Plan)>,
     table: ManagedTable,
-    /// True if the nftables table of an earlier agent process was left in place. That table may
-    /// list more nodes than the saved state that this process loaded.
+    /// True if this process has left the nftables table of an earlier agent process in place. After
+    /// a restart, that table may be more up to date than the saved cluster state, and list more
+    /// nodes.
     keeps_earlier_table: bool,
     /// The reason why the VXLAN device could not be created.
     device_problem: Option<Problem>,
@@ -129,9 +130,11 @@ impl Overlay {
         Ok(())
     }
 
-    /// Runs a cheap check for changes made by other programs. Returns true if the interfaces are
-    /// unchanged, and the nftables table, the routing rules and one sample route per interface
-    /// still exist.
+    /// Quickly checks that no other program has damaged the overlay. Returns true if all of these
+    /// hold:
+    /// - The node's interfaces are unchanged.
+    /// - The nftables table and the routing rules still exist.
+    /// - One sample route per interface still exists.
     pub fn seems_intact(&mut self, state: &ClusterState) -> Result<bool, Error> {
         let Some((underlay, plan)) = &self.applied else {
             return Ok(false);
@@ -170,8 +173,10 @@ impl Overlay {
             && Uplink::choose(&mut self.kernel, &self.settings, name)? == underlay.uplink)
     }
 
-    /// Compares the whole overlay with the kernel and repairs any differences. If `is_current` is
-    /// false, the kernel may be more up to date than `state`, so only missing objects are added.
+    /// Compares the whole overlay with the kernel and repairs any differences.
+    ///
+    /// `is_current` is false if the servers have not confirmed `state` yet. The kernel may then be
+    /// more up to date than `state`, so only missing objects are added.
     pub fn reconcile(&mut self, state: &ClusterState, is_current: bool) -> Result<(), Error> {
         self.applied = None;
         let name = self.settings.uplink.as_deref();
@@ -212,9 +217,9 @@ impl Overlay {
         let mut outcome = self.add_all(missing.clone().filter(|item| !is_late(item)));
         outcome = outcome.and(self.add_all(routes));
         outcome = outcome.and(self.add_all(missing.filter(is_late)));
-        // Always remove an `unreachable` route for a subnet that is shared with other hosts, even
-        // if the state is outdated. An earlier release added such routes, and one may be keeping
-        // this node from reaching the servers.
+        // If a subnet also contains hosts that are not pods, always remove its `unreachable` route,
+        // even if `state` is outdated. An earlier release added such routes, and one of them may be
+        // keeping this node from reaching the servers.
         let cuts_hosts_off = |item: &Item| matches!(item, Item::Unreachable { to, .. } if plan.ranges.shared.contains(to));
         present.retain(|item| is_current && !plan.items.contains(item) || cuts_hosts_off(item));
         outcome = outcome.and(self.remove_all(&present));
@@ -270,8 +275,8 @@ impl Overlay {
         self.applied.as_ref().map(|(_, plan)| plan.subnets.clone())
     }
 
-    /// Returns how packets travel to each reachable node. If either IP family needs the tunnel, the
-    /// tunnel is reported.
+    /// Returns how packets travel to each reachable node: directly or through the tunnel. A node
+    /// counts as tunnelled if either IPv4 or IPv6 needs the tunnel.
     pub fn paths(&self) -> BTreeMap<NodeId, Path> {
         let hops = self.applied.iter().flat_map(|(_, plan)| &plan.hops);
         let path = |(node, hops): (&NodeId, &plan::Hops)| {
@@ -301,7 +306,8 @@ impl Overlay {
     }
 
     /// Returns true if this process has written the overlay's nftables table and the kernel still
-    /// has it. That table drops packets from fenced addresses.
+    /// has it. That table drops packets from fenced addresses, which their former node must no
+    /// longer use.
     pub fn has_table(&mut self) -> bool {
         self.applied.is_some() && self.table.verify()
     }
@@ -310,9 +316,11 @@ impl Overlay {
         self.device_problem.as_ref()
     }
 
-    /// Creates the VXLAN device. An existing device is recreated if the node's address, the UDP
-    /// port or the tunnel epoch (a number from which the device's MAC address is derived) has
-    /// changed.
+    /// Creates the VXLAN device if it is missing.
+    ///
+    /// An existing device is recreated if the node's address, the UDP port or the expected MAC
+    /// address has changed. The MAC address depends on the tunnel epoch, a number that
+    /// distinguishes machines that have used the same node address.
     fn device(
         &mut self,
         state: &ClusterState,
@@ -349,9 +357,10 @@ impl Overlay {
             kernel.set_mtu(device.index, mtu)?;
         }
         if device.is_some() && is_strict(DEVICE) {
-            // Use loose reverse-path filtering on the device. A pod's connection that kube-proxy
-            // has masqueraded arrives through the tunnel with a node's address as its source, but
-            // the route back to that address uses the uplink.
+            // Use loose reverse-path filtering on the device. If kube-proxy on another node
+            // masquerades a connection, its packets arrive through the tunnel with that node's
+            // address as the source. The route back to that address uses the uplink, so strict
+            // filtering would drop them.
             kernel.add(&set("ipv4/conf", DEVICE, "rp_filter", "2"))?;
         }
         Ok(device)
@@ -431,8 +440,10 @@ impl Overlay {
 }
 
 /// Removes an item from the kernel. If the item is a subnet's routing rule, this also removes
-/// Berth's firewall rules for the subnet. The routing rule survives agent restarts, so it is the
-/// record of which firewall rules need to be cleaned up.
+/// Berth's firewall rules for the subnet.
+///
+/// The two are tied together because routing rules survive a restart of the agent. They show a new
+/// agent process which subnets' firewall rules need to be cleaned up.
 fn remove(kernel: &mut Kernel, item: &Item) -> Result<(), Error> {
     if let Item::Rule {
         priority: TO_PODS,

@@ -52,8 +52,9 @@ struct Scope {
 enum Ground {
     Announced,
     Exempt,
-    /// The vSwitch only sets `masquerade: false`. Sites also use that setting to leave masquerading
-    /// to ip-masq-agent, so Berth overrides only kube-proxy's masquerading in this case.
+    /// The vSwitch has no setting other than `masquerade: false`. Some sites use that setting to
+    /// leave masquerading to ip-masq-agent. So in this case Berth prevents only kube-proxy's
+    /// masquerading, and lets other programs translate the source.
     NotMasqueraded,
 }
 
@@ -135,8 +136,8 @@ impl OwnSources {
         self.scope_of(pod, to).is_some_and(Scope::is_enforced)
     }
 
-    /// Returns true if `self` overrides source NAT for a class of connections that `earlier` did
-    /// not cover, which may affect running pods.
+    /// Returns true if `self` overrides other programs' source NAT for some connections for which
+    /// `earlier` had no setting. Such a change may affect pods that are already running.
     pub(crate) fn enforces_more_than(&self, earlier: &Self) -> bool {
         let mut scopes = self.scopes.keys();
         scopes.any(|scope| scope.is_enforced() && !earlier.scopes.contains_key(scope))

@@ -37,8 +37,8 @@ pub struct Policies {
     /// The pods that are still running although Kubernetes has deleted them. The two flags tell
     /// whether the pod was isolated for ingress and for egress.
     deleted: HashMap<PolicyPod, (bool, bool)>,
-    /// The rules that this node has computed itself, for pods whose rules in `state` are missing or
-    /// older.
+    /// The pod rules that this node has computed itself. They are kept for pods whose rules from
+    /// the servers (in `state`) are missing or older.
     local: HashMap<PolicyPod, PodPolicy>,
     /// Maps the ID of each peer set to its IPv4 and IPv6 nftables sets.
     sets: BTreeMap<u64, [Set; 2]>,
@@ -61,8 +61,8 @@ pub struct Isolation<'a> {
     pub egress: Option<&'a Rules>,
 }
 
-/// The text in a pod's `unconfined` reason that identifies the pod as a virtual machine. See
-/// `PodFact.unconfined` in facts.proto.
+/// If a pod is a virtual machine, the reason that `unconfined` returns for it contains this text.
+/// See `PodFact.unconfined` in facts.proto.
 const VIRTUAL_MACHINE: &str = "virtual machine";
 
 static NO_RULES: Rules = Rules { groups: Vec::new() };
@@ -164,8 +164,10 @@ impl Policies {
         is_unknown || self.local.contains_key(pod)
     }
 
-    /// Returns true if the pod is isolated in some direction without any rule that allows traffic,
-    /// or if one of its rules refers to a peer set that the node does not have.
+    /// Returns true if the pod's traffic is blocked for lack of rules. That is so in two cases:
+    /// - The pod is isolated in some direction, and has no rule that allows any traffic in that
+    ///   direction.
+    /// - One of the pod's rules refers to a peer set that the node does not have.
     pub fn is_closed(&self, pod: &PolicyPod, starts_closed: bool) -> bool {
         let Isolation { ingress, egress } = self.isolation(pod, starts_closed);
         ingress.into_iter().chain(egress).any(|rules| {
@@ -187,8 +189,8 @@ impl Policies {
             || !self.local.values().all(PodPolicy::is_open)
     }
 
-    /// Returns the reason why a packet filter inside this pod's network namespace could be bypassed
-    /// by the pod, or `None` if it cannot.
+    /// Checks whether the pod could bypass a packet filter inside its own network namespace. If so,
+    /// returns the reason.
     pub fn unconfined(&self, pod: &PolicyPod) -> Option<&str> {
         let PodPolicy { unconfined, .. } = self.rules_of(pod).next()?;
         Some(unconfined.as_str()).filter(|reason| !reason.is_empty())
@@ -213,9 +215,11 @@ impl Policies {
         }
     }
 
-    /// Returns the NetworkPolicy rules that apply to `pod`. While no policy state is known,
-    /// `starts_closed` decides whether all traffic is blocked or allowed. This is set per pod,
-    /// because enabling policies must not cut off pods that are already running.
+    /// Returns the NetworkPolicy rules that apply to `pod`.
+    ///
+    /// Until the node knows the policy state, all of the pod's traffic is blocked if
+    /// `starts_closed` is true, and allowed otherwise. The flag is set per pod, so that enabling
+    /// policies does not cut off pods that are already running.
     pub fn isolation(&self, pod: &PolicyPod, starts_closed: bool) -> Isolation<'_> {
         let settings = self.state.as_ref().map(|state| &state.settings);
         if settings.is_some_and(|settings| settings.exempt) {
@@ -230,9 +234,9 @@ impl Policies {
         let Some(settings) = settings else {
             return Isolation::closed(starts_closed, starts_closed);
         };
-        // The pod has no rules, so block each direction in which its namespace has policies. The
-        // exception is a deleted pod that was not isolated before, so that it can finish shutting
-        // down.
+        // No rules are known for the pod, so block each direction in which its namespace has
+        // policies. A pod that Kubernetes has deleted is blocked only in the directions in which it
+        // was isolated before. That lets it finish shutting down.
         let (ingress, egress) = self.deleted.get(pod).copied().unwrap_or((true, true));
         Isolation::closed(
             ingress && settings.ingress_namespaces.contains(&pod.namespace),

@@ -47,8 +47,10 @@ pub(super) fn of(scope: &Scope, proofs: &[Option<Proof>; 2]) -> Table {
     table
 }
 
-/// Adds a chain that translates each connection's destination to itself, unless the connection is
-/// in `exceptions`. Returns the rules that jump to this chain, one for each entry of `matches`.
+/// Adds a chain that lets connections skip other programs' NAT chains, by translating their
+/// destination to itself. Connections in `exceptions` are left alone.
+///
+/// Returns the rules that jump to the new chain, one for each entry of `matches`.
 fn add_class(
     table: &mut Table,
     name: &str,

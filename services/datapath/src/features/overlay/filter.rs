@@ -144,10 +144,12 @@ fn prerouting(to_port: &[Step]) -> Vec<Rule> {
     ]
 }
 
-/// Builds the rules that mark NodePort and host port replies to other nodes, so that they bypass
-/// the tunnel. The other node sent its request outside the tunnel, and expects the reply the same
-/// way. Replies to other hosts are not marked, because another program's rule may compare the whole
-/// mark.
+/// Builds the rules that mark replies from NodePorts and host ports if the client is another node.
+/// The mark makes these replies bypass the tunnel. The other node sent its request outside the
+/// tunnel, and expects the reply to come the same way.
+///
+/// Replies to other hosts are not marked, because that could break another program's rule that
+/// compares the whole mark.
 fn answers() -> Vec<Rule> {
     let to_node = [false, true].map(|is_ipv6| {
         let is_node = Field::Destination { is_ipv6 }.is_in(NODE_ADDRESSES[usize::from(is_ipv6)]);
@@ -167,9 +169,9 @@ fn strangers() -> Vec<Rule> {
         let is_node = Field::Source { is_ipv6 }.is_in(NODES[usize::from(is_ipv6)]);
         Rule::from([Step::family(is_ipv6), is_node, Step::Accept])
     });
-    // Accept VXLAN packets that stay on their incoming interface, because guests on a bridge may
-    // run their own tunnel. Packets that cross to another interface are not accepted, because
-    // masquerading could make them appear to come from this node.
+    // Accept VXLAN packets that leave through the interface on which they arrived, because guests
+    // on a bridge may run their own tunnel. Do not accept packets that are routed to another
+    // interface. Masquerading could make those appear to come from this node.
     let guests = [false, true].map(|is_ipv6| {
         Rule::from([
             Step::family(is_ipv6),
@@ -200,9 +202,13 @@ fn from_pod(ranges: &PodRanges, to_port: &[Step]) -> Vec<Rule> {
     tunnels.map(Rule::from).into()
 }
 
-/// Builds the rules that drop tunnel packets whose source is a fenced address, or a static address
-/// that belongs to a different node. A node that is cut off from the servers may not know that its
-/// pod has lost its static address.
+/// Builds the rules that drop a packet from the tunnel if the sending node may no longer use its
+/// source address. There are two cases:
+/// - The source is a static address that now belongs to a different node.
+/// - The source is fenced, which means that the sending node has been banned from using it.
+///
+/// The receiver has to check this, because a node that is cut off from the servers may not know
+/// that it has lost an address.
 fn from_tunnel(has_fences: bool) -> Vec<Rule> {
     let moved = [false, true].map(|is_ipv6| {
         let (source, at) = (Field::Source { is_ipv6 }, usize::from(is_ipv6));
@@ -229,8 +235,9 @@ fn from_tunnel(has_fences: bool) -> Vec<Rule> {
     moved.into_iter().chain(fenced).collect()
 }
 
-/// Builds the rules that masquerade packets from non-pod addresses to pods on other nodes. Those
-/// pods can reply through the tunnel only to pods and to the nodes' own addresses.
+/// Builds the rules that masquerade packets to pods on other nodes if the sender is not a pod. This
+/// is needed because those pods can only reply through the tunnel to other pods and to the nodes'
+/// own addresses.
 fn masquerades(ranges: &PodRanges) -> Vec<Rule> {
     let mut rules = vec![Rule::from([comes_from(POD_GROUP), Step::Accept])];
     for is_ipv6 in [false, true] {
@@ -241,9 +248,10 @@ fn masquerades(ranges: &PodRanges) -> Vec<Rule> {
             rules.push(steps.into());
         }
     }
-    // Also masquerade DNAT connections that arrive through the tunnel and are forwarded away from
-    // this node's pods. kube-proxy does not masquerade a pod's connection to another node's
-    // NodePort, but the reply must return through that node.
+    // Also masquerade DNAT connections that arrive through the tunnel and are not delivered to a
+    // local pod. This happens when a pod on another node connects to one of this node's NodePorts.
+    // kube-proxy does not masquerade such a connection, but the replies must return through this
+    // node.
     let passing = Rule::from([
         comes_from(DEVICE_GROUP),
         Field::ConnectionStatus.has_any(DNAT),

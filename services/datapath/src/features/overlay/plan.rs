@@ -58,8 +58,8 @@ pub type Hops = [Option<Hop>; 2];
 pub struct Underlay {
     pub uplink: Uplink,
     pub networks: NodeNetworks,
-    /// What is known about another CNI plugin on this node. It is detected only while one of
-    /// Berth's subnets has no pods.
+    /// What is known about another CNI plugin on this node. Berth only looks for such a plugin
+    /// while at least one of its own subnets has no pods.
     pub other_plugin: OtherPlugin,
     /// The VXLAN device, or `None` if the kernel cannot create it.
     pub device: Option<Link>,
@@ -68,12 +68,12 @@ pub struct Underlay {
     pub early_priorities: [Option<u32>; 2],
 }
 
-/// Returns the priorities, for IPv4 and IPv6, at which the overlay's routing rules must be
-/// repeated.
+/// Returns the priorities, for IPv4 and IPv6, at which the overlay needs a second copy of its
+/// routing rules.
 ///
-/// NetBird and wg-quick add a rule that looks up the main table before the overlay's rules. That
-/// lookup would find only the overlay's `unreachable` route. So the overlay's rules are repeated
-/// just before such a rule.
+/// VPNs such as NetBird and wg-quick add a rule that looks up the main table before the overlay's
+/// rules. For a pod's address, that lookup would find only the overlay's `unreachable` route. So
+/// copies of the overlay's rules are inserted just before the VPN's rule.
 pub fn early_priorities(rules: &[ForeignRule]) -> [Option<u32>; 2] {
     [false, true].map(|is_ipv6| {
         let first = rules
@@ -94,14 +94,16 @@ pub struct Plan {
     pub ranges: PodRanges,
     pub transit: Transit,
     pub hops: BTreeMap<NodeId, Hops>,
-    /// The fenced addresses, each with the node that must no longer use it. No route is created for
-    /// these pairs.
+    /// Pairs of an address and a node that must no longer use it. The overlay never routes the
+    /// address to that node.
     pub fenced: BTreeSet<(IpAddr, NodeId)>,
     pub items: Items,
 }
 
-/// Returns the subnets that the overlay carries. A subnet that contains the node's own address is
-/// left out as a misconfiguration, unless it has explicit settings for outside hosts.
+/// Returns the subnets that the overlay carries.
+///
+/// A subnet that contains the node's own address is assumed to be a mistake, and is left out. It is
+/// kept if it has explicit settings for traffic with outside hosts.
 fn subnets(state: &ClusterState, settings: &Settings, underlay: &Underlay) -> Vec<IpNet> {
     let uplink = &underlay.uplink;
     let mut subnets = ranges::overlay_subnets(state, settings);
@@ -169,8 +171,12 @@ impl Plan {
         plan
     }
 
-    /// Returns the next hop for `address` on `node`. Returns `None` if the node is this one or is
-    /// unreachable, or if the address is fenced or does not belong to the overlay.
+    /// Returns the next hop to `address`, which is on `node`.
+    ///
+    /// Returns `None` in these cases:
+    /// - `node` is the local node, or is unreachable.
+    /// - The address does not belong to the overlay.
+    /// - The address is fenced, so `node` must no longer use it.
     pub fn hop(&self, address: IpAddr, node: NodeId) -> Option<Hop> {
         let hop = self.hops.get(&node)?[usize::from(address.is_ipv6())];
         hop.filter(|_| self.ranges.is_pod(address) && !self.fenced.contains(&(address, node)))
@@ -237,8 +243,11 @@ impl Plan {
     }
 
     /// Switches the node's other network cards to loose reverse-path filtering if pod addresses are
-    /// routable from outside. A pod that is not masqueraded reaches a node's second card directly,
-    /// while the route back to the pod uses the overlay.
+    /// routable from outside.
+    ///
+    /// Such pods are not masqueraded, so their packets can arrive directly on another node's second
+    /// card. The route back to the pod uses the overlay, so strict filtering would drop those
+    /// packets.
     fn loosen_cards(&mut self, state: &ClusterState, underlay: &Underlay) {
         let mut settings = self
             .subnets
@@ -391,12 +400,12 @@ impl Hop {
     }
 }
 
-/// Returns the metric of the route to a node, which for IPv4 varies with the node's address. The
-/// kernel hashes IPv4 next hops by interface and metric but not by gateway, so varied metrics keep
-/// its hash chains short.
+/// Returns the metric for the route to a node. For IPv4, the metric varies with the node's address.
+/// The kernel hashes IPv4 next hops by interface and metric, but not by gateway. So varying the
+/// metric keeps the kernel's hash chains short.
 ///
-/// Routes to pods cannot use varied metrics. When an address moves, its new route must have the
-/// same metric to replace the old one. Also, all pods of a node share one next hop.
+/// Routes to pods all use the same metric, for two reasons. When an address moves, its new route
+/// replaces the old one only if the metrics are equal. And all pods of a node share one next hop.
 fn node_metric(node: IpAddr) -> u32 {
     match node {
         IpAddr::V4(address) => METRIC + 1 + address.to_bits() % 256,

@@ -10,9 +10,12 @@ use crate::model::cluster::ClusterState;
 use crate::pods::plan::POD_TABLE;
 
 impl Overlay {
-    /// Reads the overlay's routes from the kernel. Returns the sorted pod addresses whose routes
-    /// need no change, and all other routes in full. Storing only the addresses saves memory: all
-    /// routes of a large cluster would take 20 MB.
+    /// Reads the overlay's routes from the kernel, and returns two lists:
+    /// - the pod addresses whose routes need no change, sorted
+    /// - all other routes
+    ///
+    /// The first list holds only addresses to save memory. The complete routes of a large cluster
+    /// would take 20 MB.
     pub(super) fn read_routes(
         &mut self,
         state: &ClusterState,
@@ -31,8 +34,10 @@ impl Overlay {
         Ok((routed, others))
     }
 
-    /// Returns true if the kernel does not route `address` through the interface that leads to its
-    /// node. Returns false if the overlay has no path to that node at all, because that problem is
+    /// Returns true if the kernel lacks a correct route to `address`. A correct route uses the
+    /// interface that leads to the node that has the address.
+    ///
+    /// Returns false if the overlay has no path to that node at all, because that problem is
     /// reported separately.
     pub fn is_unrouted(&mut self, state: &ClusterState, address: IpAddr) -> bool {
         let hop = self

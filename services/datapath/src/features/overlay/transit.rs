@@ -17,10 +17,12 @@ use crate::{ClusterState, DEVICE, Outside, PodRanges};
 /// masquerading.
 #[derive(Debug)]
 pub struct Transit {
-    /// Maps each subnet to the interfaces whose hosts the pod's own node can reply to directly.
-    /// Clients on any other interface are masqueraded.
+    /// Maps each pod subnet to the interfaces whose clients keep their source address. These are
+    /// the interfaces on networks that the pod's node can also reach, so that it can reply
+    /// directly. Clients on any other interface are masqueraded.
     links: BTreeMap<IpNet, BTreeSet<String>>,
-    /// The subnets that pods share with other hosts, where those hosts are behind a router.
+    /// The subnets that contain both pods and other hosts, and that this node can reach only
+    /// through a router.
     remote: Vec<IpNet>,
     bridges: Bridges,
 }
@@ -51,12 +53,14 @@ impl Transit {
         }
     }
 
-    /// Builds the prerouting rules for new and invalid packets. They run after DNAT.
+    /// Builds the prerouting rules for new and invalid packets. The rules run after DNAT.
     ///
-    /// Conntrack sees only one direction of a forwarded connection, so it classifies most of its
-    /// packets as invalid, and kube-proxy drops those. The rules use `notrack` to prevent this.
-    /// Because they run after conntrack, `notrack` affects only the invalid packets. If it ran
-    /// before conntrack, it would also break connections that an earlier release or another program
+    /// When this node forwards an outside host's connection to a pod on another node, conntrack
+    /// sees only one direction. So it classifies most of the packets as invalid, and kube-proxy
+    /// would drop them. The rules prevent that with `notrack`.
+    ///
+    /// Because the rules run after conntrack, `notrack` affects only the invalid packets. Before
+    /// conntrack, it would also break connections that an earlier release or another program
     /// translates.
     pub fn prerouting(&self, ranges: &PodRanges) -> Vec<Rule> {
         let mut rules = vec![Rule::from([
@@ -64,9 +68,10 @@ impl Transit {
             Step::Accept,
         ])];
         rules.extend(self.bridges.skip());
-        // Drop packets for non-pod addresses in these subnets if they would leave through the
-        // interface on which they arrived. The subnets have no `unreachable` route, and the router
-        // may send packets for an unused address straight back to this node.
+        // Prevent a routing loop for unused addresses. These subnets have no `unreachable` route,
+        // and the router may send packets for an unused address straight back to this node. So drop
+        // a packet for a non-pod address if it would leave through the interface on which it
+        // arrived.
         rules.extend(self.remote.iter().map(|subnet| {
             let is_ipv6 = subnet.addr().is_ipv6();
             Rule::from([
@@ -95,9 +100,12 @@ impl Transit {
         rules
     }
 
-    /// Builds the rules that exempt forwarded packets from masquerading. They belong in the NAT
-    /// chain, ahead of the masquerading rules. They match the connection's original destination,
-    /// because IPVS does not set the DNAT status on connections that it translates.
+    /// Builds the rules that exempt forwarded packets from masquerading. The rules belong in the
+    /// NAT chain, ahead of the masquerading rules.
+    ///
+    /// Connections to Services must not be exempted. IPVS does not set the DNAT status on the
+    /// connections that it translates, so the rules also check the connection's original
+    /// destination.
     pub fn exemptions(&self, ranges: &PodRanges) -> Vec<Rule> {
         let mut rules = Vec::new();
         for (subnet, links) in &self.links {

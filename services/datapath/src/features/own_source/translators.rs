@@ -50,9 +50,11 @@ pub struct Translator {
     pub is_certain: bool,
 }
 
-/// Returns the rule that translated the source of `call`. If no rule definitely did, returns the
-/// rules that may have. NAT chains with a priority above `last_priority` are ignored, because they
-/// did not run for this connection.
+/// Finds the netfilter rule that changed the source address of the connection `call`. If no rule is
+/// certain to have done so, returns the rules that might have.
+///
+/// NAT chains with a priority above `last_priority` are ignored, because they did not run for this
+/// connection.
 pub fn of_call(
     host: &Host,
     call: &RecordedFlow,
@@ -120,8 +122,8 @@ fn first_packets(pods: impl IntoIterator<Item = IpAddr>) -> Packets {
         .with(Field::State, Values::of([NEW]))
 }
 
-/// How to treat a translating rule whose conditions Berth cannot evaluate: either assume that it
-/// does not apply, or that it may.
+/// What to assume about a NAT rule if Berth cannot evaluate its conditions: either that the rule
+/// does not apply, or that it may apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Doubt {
     Acquits,
@@ -202,8 +204,9 @@ fn is_on_the_way(base: &BaseChain) -> bool {
         || !base.is_nat && !matches!(base.hook, Hook::Input | Hook::Output)
 }
 
-/// Rewrites a rule so that its only effect is its source translation, if it has one. That effect is
-/// labelled with `place`, so that the evaluation result identifies the rule.
+/// Strips all effects from a rule except its source translation, if it has one. The translation is
+/// labelled with `place`, the rule's location. The result of evaluating a chain then shows which
+/// rule translated the packets.
 fn labelled(rule: Rule, place: &str) -> Rule {
     let mut kept = Vec::new();
     let mut steps = rule.into_iter().peekable();

@@ -13,11 +13,13 @@ use crate::kernel::nftables::{Nftables, RecordedFlow};
 use crate::pods::netfilter;
 use crate::{Host, Problem};
 
-/// How long a translated connection is reported if the responsible rule is not known for certain.
-/// This exceeds five minutes, because a pod in CrashLoopBackOff retries only that often.
+/// How long a connection whose source was translated stays in the problem report, if the
+/// responsible rule is not known for certain. This is more than five minutes, because a pod in
+/// CrashLoopBackOff retries only that often.
 const REMEMBERED_FOR: Duration = Duration::from_secs(360);
-/// How long a translated connection is reported if no rule explains it. The time is short because
-/// the rule was most likely removed just after the packet passed.
+/// How long a connection whose source was translated stays in the problem report, if no rule
+/// explains the translation. The time is short, because the rule was most likely removed just after
+/// the packet passed.
 const UNEXPLAINED_FOR: Duration = Duration::from_secs(15);
 
 /// Detects unwanted source NAT of pod traffic in the calling thread's network namespace.
@@ -27,9 +29,9 @@ pub struct SourceWatch {
     /// counts.
     records: BTreeSet<(RecordedFlow, u64)>,
     seen: BTreeMap<Scope, Sighting>,
-    /// The translating rules that were found by reading the rule set, without an observed
-    /// connection. The kernel's records miss untracked packets, and translations at an interface's
-    /// egress hook.
+    /// The source NAT rules that were found by reading the rule set, rather than by observing a
+    /// connection. Observing is not enough, because it misses untracked packets and translations at
+    /// an interface's egress hook.
     foreseen: BTreeMap<Scope, Translator>,
 }
 
@@ -113,9 +115,11 @@ impl SourceWatch {
         Ok(())
     }
 
-    /// Returns the problem to report for one class of connections. An unwanted translation takes
-    /// precedence over an allowed one. After that, an observed connection takes precedence over a
-    /// rule that was only read.
+    /// Returns the problem to report for one class of connections.
+    ///
+    /// If there are two candidates, an unwanted translation is reported in preference to one that
+    /// the administrator allows. Otherwise, a translation that was observed is preferred to one
+    /// that was only predicted from the rules.
     fn problem(&self, scope: &Scope) -> Option<Problem> {
         let seen = self.seen.get(scope).map(|seen| {
             let pod = seen.call.source;

@@ -13,8 +13,8 @@ use ipnet::IpNet;
 use super::Policies;
 use crate::kernel::nftables::Set;
 
-/// The IP blocks in one rule group that allow the same ports. They share one nftables set, so even
-/// a long list needs only one lookup per packet.
+/// The IP blocks (CIDRs) of one group of policy rules that all allow the same ports. The blocks
+/// share one nftables set, so even a long list needs only one lookup per packet.
 #[derive(Clone, Debug)]
 pub struct Blocks {
     /// A hash of the CIDRs in `cidrs`.
