@@ -93,8 +93,8 @@ pub async fn unschedulable(backend: &Backend) -> Result<Vec<Unserved>, Failure> 
         Ok(pods)
     });
     let mut found = unserved(backend, pods.await?).await?;
-    // Leave out pods without network restrictions that request none of Berth's resources, because
-    // they may be meant for a virtual node.
+    // Leave out pods that may be meant for a virtual node. Such a pod is not restricted to
+    // particular zones or pools, and requests none of Berth's extended resources.
     found.retain(|one| one.is_restricted || !one.pod.fact.requests.is_empty());
     Ok(found)
 }
@@ -120,8 +120,8 @@ pub async fn placement(
         Pod::with_fact(&cluster, &namespace, &name, Arc::new(fact), facts).or_counted_from_zero();
     let found = backend.reads.read(move |ledger| {
         let needs = Needs::of(ledger, Some(&network), &pod);
-        // Copy the ledger only if the pod is restricted. Most pods can run anywhere, so the nodes
-        // need not be examined for them.
+        // Copy the ledger only if the pod is restricted to some nodes. Most pods can run anywhere,
+        // so there is no need to examine the nodes.
         let copy = needs.is_restricted(ledger).then(|| ledger.clone());
         (placement::anywhere(&needs, ledger), needs, copy)
     });

@@ -1,6 +1,7 @@
-//! Handles nodes without an agent, where the CNI plugin calls the servers directly. Such a node
-//! opens no session, so it is registered on its first ADD, and the leader itself moves it when its
-//! labels change.
+//! Handles nodes without an agent, where the CNI plugin calls the servers directly.
+//!
+//! Such a node never opens a session, so it is registered on its first ADD instead. When its labels
+//! change, the leader moves it to its new zone or pool.
 
 use super::certificates::in_use;
 use super::joined::Joined;
@@ -18,8 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// The part of an ADD's deadline that is not spent on registering its node, so that an error still
-/// reaches the caller in time.
+/// Registration must give up this long before the ADD's deadline, so that its error still reaches
+/// the caller in time.
 const ANSWER_MARGIN_MS: u64 = 500;
 
 impl Registration {
@@ -89,8 +90,8 @@ impl Registration {
         Ok(self.agentless_registration(&opening).await?.zone)
     }
 
-    /// Builds the registration for a node without an agent. It gets no warm (pre-allocated)
-    /// addresses, because only an agent can use those while no leader is available.
+    /// Builds the registration for a node without an agent. The node gets no warm (pre-allocated)
+    /// addresses. Their purpose is to let an agent start pods while the servers have no leader.
     async fn agentless_registration(&self, opening: &Opening) -> Result<RegisterNode, Failure> {
         Ok(RegisterNode {
             warm_target: 0,
@@ -98,8 +99,10 @@ impl Registration {
         })
     }
 
-    /// Enables warm (pre-allocated) addresses when an agent first connects to a node that an ADD
-    /// had registered without them. The node gets as many as if the agent had registered it.
+    /// Gives a node warm (pre-allocated) addresses when its first agent connects.
+    ///
+    /// A node that was registered by an ADD, before it had an agent, has none. It now gets as many
+    /// as if the agent had registered it.
     pub(super) async fn with_warm_target(
         &self,
         known: Known,
@@ -127,9 +130,10 @@ impl Registration {
         Ok(self.find_node(opening).await?.unwrap_or(known))
     }
 
-    /// Moves a node without an agent to another zone or pool, if a move is due after a label change
-    /// or if its zone has lost its vSwitches. For a node with an agent, this happens when it opens
-    /// a session.
+    /// Moves a node without an agent to another zone or pool when necessary. That is when its
+    /// labels have changed and it is ready to move, or when its zone no longer has a vSwitch.
+    ///
+    /// A node with an agent is moved when the agent opens a session.
     pub(super) async fn follow_labels(
         &self,
         ledger: &Ledger,
@@ -160,8 +164,8 @@ impl Registration {
         self.register(&opening, register, why).await
     }
 
-    /// Builds an `Opening` for a node that has no agent to send one. The boot ID comes from the
-    /// Kubernetes Node object.
+    /// Builds the request that an agent would send to open a session, for a node that has no agent.
+    /// The boot ID comes from the Kubernetes Node object.
     pub(super) fn on_behalf_of(&self, node: &NodeName) -> Opening {
         let boot = self.reads.facts().place(node).and_then(|place| place.boot);
         Opening {

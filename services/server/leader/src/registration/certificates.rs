@@ -48,9 +48,11 @@ impl Registration {
         }
     }
 
-    /// Prepares the removal of a node without an agent, so that it revokes all certificates issued
-    /// to the node until now. The node may have a newer certificate than the one it used for its
-    /// last ADD.
+    /// Prepares to remove a node that has no agent, so that the removal revokes every certificate
+    /// issued to the node so far.
+    ///
+    /// Revoking only the certificate of its last ADD would not be enough, because the node may have
+    /// received a newer one since.
     pub async fn record_all_certificates(
         &self,
         by: &Principal,
@@ -72,8 +74,8 @@ impl Registration {
         self.set_certificate(by, all).await
     }
 
-    /// Prepares the removal of a node that is about to register again, so that the removal does not
-    /// revoke the certificate that the caller is using.
+    /// Keeps the caller's certificate valid across the removal of its node. Removing a node
+    /// normally revokes its certificate, but this node is about to register again.
     pub(super) async fn spare_certificate(
         &self,
         opening: &Opening,
@@ -110,9 +112,11 @@ impl Registration {
         Ok(())
     }
 
-    /// While this replica is the leader, periodically marks the nodes whose certificate is no
-    /// longer accepted, so that their addresses are not released when they stop calling. Never
-    /// returns.
+    /// Periodically marks the nodes whose certificate is no longer accepted. Such a node cannot
+    /// call the servers even if it is running, so its silence must not cause its addresses to be
+    /// released.
+    ///
+    /// Only acts while this replica is the leader. Never returns.
     pub async fn watch_locked_out(self: Arc<Self>, certificates: Certificates) {
         let mut ticks = berthd_replica::ticker::every(LOOK_EVERY);
         loop {

@@ -22,8 +22,8 @@ pub struct Joined {
     /// True if an agent has ever opened a session for this node.
     pub(super) has_agent: bool,
     pool: Option<NodePoolName>,
-    /// The zones that the node could belong to. `None` for a node in a pool, which cannot use
-    /// another zone's vSwitches because an ENI is bound to its zone.
+    /// The zones that the node could belong to. `None` for a node in a pool. Such a node cannot use
+    /// another zone's vSwitches, because an ENI can only be attached in its own zone.
     zones: Option<Zones>,
 }
 
@@ -32,9 +32,11 @@ pub(super) struct Relabelled {
     /// The difference as a sentence, such as "node a was registered with pool b, but its Node now
     /// has pool c".
     pub change: String,
-    /// True if the node can only move at its next reboot. Outside pools, a bridge on the node may
-    /// keep the old subnet's gateway until then. False for nodes without an agent, because only a
-    /// session reveals a reboot.
+    /// True if the node can only move at its next reboot. This applies to nodes outside pools,
+    /// where a bridge may keep the old subnet's gateway until the reboot.
+    ///
+    /// Always false for a node without an agent, because the leader only learns of reboots from
+    /// agents' sessions.
     pub needs_reboot: bool,
     pub place: NodePlace,
 }
@@ -63,8 +65,9 @@ impl Zones {
         }
     }
 
-    /// Returns the zone that a node outside a pool belongs to, given its zone label. That is the
-    /// labelled zone, unless it has no vSwitch and the zone "default" has one.
+    /// Returns the zone for a node that has this zone label and is not in a pool. This is normally
+    /// the labelled zone. If that zone has no vSwitch but the zone "default" has one, returns
+    /// "default".
     pub(crate) fn serving<'a>(&'a self, label: Option<&'a Zone>) -> Option<&'a Zone> {
         let own = label.filter(|zone| self.all.contains(*zone));
         own.or(self.fallback.as_ref()).or(label)
@@ -81,8 +84,9 @@ impl Joined {
         Some(Self::new(ledger, node, || Zones::of(ledger)))
     }
 
-    /// Returns the automatically registered nodes that may be able to move without a reboot. These
-    /// are all of them if the cluster has pools, and otherwise only those without an agent.
+    /// Returns the automatically registered nodes that may be able to change their zone or pool
+    /// without a reboot. If the cluster has pools, this includes all automatically registered
+    /// nodes. Otherwise it only includes those without an agent.
     pub(super) fn movable(ledger: &Ledger) -> Vec<Self> {
         let has_pools = ledger.node_pools().next().is_some();
         let zones = LazyCell::new(|| Zones::of(ledger));
@@ -108,8 +112,9 @@ impl Joined {
             .zones
             .as_ref()
             .and_then(|zones| zones.serving(Some(label)));
-        // A node that serves only secondary networks is registered in the zone "default" even if
-        // that has no vSwitch yet. It stays there as long as its labelled zone has none either.
+        // A node that serves only secondary networks is registered in the zone "default", even if
+        // that zone has no vSwitch yet. The node stays there until its labelled zone gets a
+        // vSwitch.
         let has_nothing_better = self.node.zone.as_str() == DEFAULT_ZONE && { self.zones.as_ref() }
             .is_some_and(|zones| !zones.all.contains(label));
         *label == self.node.zone || serving == Some(&self.node.zone) || has_nothing_better

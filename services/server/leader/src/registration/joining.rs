@@ -18,9 +18,9 @@ use std::sync::Arc;
 /// The maximum number of warm (pre-allocated) addresses for an automatically registered node. This
 /// many pods can start on the node while no leader is available.
 const WARM_MAX: u128 = 8;
-/// Limits warm (pre-allocated) addresses in small subnets, so that enough addresses remain for
-/// pods. A new node gets at most the subnet's size divided by this number and by the number of
-/// nodes in its zone.
+/// The nodes of a zone should together pre-allocate only about one in this many of a subnet's
+/// addresses, so that enough remain for pods. A new node gets at most
+/// `subnet size / WARM_PART / nodes in its zone`.
 const WARM_PART: u128 = 16;
 
 impl Registration {
@@ -78,9 +78,9 @@ impl Registration {
             Err(_) if opening.secondary_only => Zone::new(DEFAULT_ZONE).expect("a name"), // fixed text within the limit
             checked => checked.map_err(|why| unregistered(name, why(name)))?,
         };
-        // Warm addresses would be useless on a node that serves only secondary networks. Without a
-        // leader, an agent only serves pods whose annotations it knows, and Multus does not pass
-        // them.
+        // Don't pre-allocate addresses for a node that serves only secondary networks. An agent
+        // uses them to start pods while there is no leader, but only if it knows the pod's
+        // annotations. Multus does not pass those on.
         let warm_target = if opening.secondary_only {
             0
         } else {
@@ -119,9 +119,11 @@ impl Registration {
         })
     }
 
-    /// Registers a node that is not in the ledger, using its Kubernetes Node object. If that fails
-    /// after the ledger has lost data, uses the registration that the agent remembers. The node
-    /// must be able to report its pods even without the operator or a vSwitch.
+    /// Registers a node that is not in the ledger, using its Kubernetes Node object.
+    ///
+    /// That can fail, for example if the operator is down or the node's zone has no vSwitch. After
+    /// the ledger has lost data, the node must be able to report its pods anyway. In that case,
+    /// falls back to the registration that the agent has saved.
     pub(super) async fn join_unknown(&self, opening: &Opening) -> Result<Known, Failure> {
         let failure = match self.registration_from_facts(opening, None).await {
             Ok(register) => return self.join(opening, register).await,
@@ -215,7 +217,7 @@ pub(super) fn other_name(
 }
 
 /// Returns how many warm (pre-allocated) addresses a new node in this zone should keep. The number
-/// depends on the size of the zone's vSwitch with the most pods, and on the number of nodes in the
+/// grows with the size of the zone's busiest vSwitch, and shrinks with the number of nodes in the
 /// zone.
 pub(super) fn warm_target(ledger: &Ledger, zone: &Zone, name: &NodeName) -> u32 {
     let is_here = |row: &&Arc<VSwitch>| row.cloud.is_none() && row.zone == *zone;

@@ -1,6 +1,9 @@
-//! Lets a node keep its name when its machine ID changes, as happens on every start of a node in a
-//! `kind` cluster. The machine must have the node's Node object, certificate and state directory. A
-//! cloned disk has all three too, so the old agent's session must also have expired.
+//! Lets a node keep its name when its machine ID changes. In a `kind` cluster, this happens every
+//! time a node starts.
+//!
+//! The machine must still have the node's Kubernetes Node object, certificate and state directory.
+//! A clone of the machine would have all three as well, so the old agent's session must also have
+//! expired.
 
 use super::{Known, Opening, Registration, contest, not_it};
 use berth_domain::Ledger;
@@ -32,9 +35,11 @@ impl Opening {
         boots.any(|boot| self.former.of(boot).is_some())
     }
 
-    /// Returns true if the caller used to be this node and kept running while another machine took
-    /// its place. This covers nodes that are containers on the same host, and therefore share a
-    /// boot ID.
+    /// Returns true if the caller used to be this node, and kept running while another machine took
+    /// over the node's name.
+    ///
+    /// This check is for nodes that are containers on the same host. They share a boot ID, so the
+    /// usual check of boot IDs cannot tell them apart.
     fn was_replaced_by(&self, last: &Session, is_open: bool) -> bool {
         let shares_a_kernel = is_open && last.boot == self.boot;
         shares_a_kernel && self.was_accepted() && !self.is_ahead
@@ -49,9 +54,10 @@ impl Opening {
 }
 
 impl Registration {
-    /// Refuses a caller whose boot has been superseded by a later one, or was refused before. This
-    /// applies whatever the machine IDs are. A superseded boot that still calls must be a machine
-    /// that was replaced while it kept running.
+    /// Refuses a caller based on its boot ID, whatever its machine ID is. This happens if the node
+    /// has since moved on to a later boot ID, or if the caller's boot ID was refused before.
+    ///
+    /// A caller with an outdated boot ID must be a machine that was replaced while it kept running.
     pub(super) fn check_boot(
         &self,
         known: &Known,
@@ -72,9 +78,11 @@ impl Registration {
         Err(failure)
     }
 
-    /// Checks that a node's first agent runs on the same machine as the CNI plugin that made the
-    /// node's existing allocations. This matters because opening a session releases all allocations
-    /// of other boots.
+    /// Checks that a node's first agent runs on the machine where the node's existing allocations
+    /// were made.
+    ///
+    /// Opening a session releases all allocations that have a different boot ID. An agent on the
+    /// wrong machine would therefore release the addresses of running pods.
     pub(super) async fn check_first_agent(
         &self,
         node: &Node,
@@ -124,16 +132,16 @@ impl Registration {
             (free, ledger.version())
         });
         let (free, version) = read.await?;
-        // No further proof is needed for a re-imaged machine, or if the new ID had already been
-        // accepted before a restore lost that change.
+        // No further proof is needed in two cases. Either the machine was re-imaged, or its new ID
+        // had already been accepted and a restore from backup lost that change.
         let is_proven = is_wiped || known.is_restored && opening.was_accepted();
         let can_prove =
             !known.is_restored && opening.remembers_a_boot(last) && self.may_have_a_node(&node);
         if !opening.has_only_machine_ids(&node) || !(is_proven || can_prove) {
             return refuse(not_it(&node));
         }
-        // Refuse if the boot ID is the same and the caller has no unique machine ID. Only such an
-        // ID could keep the original machine from acting as the node too.
+        // The caller has the same boot ID as the original machine, and no machine ID of its own.
+        // Refuse it, because nothing would then keep both machines from acting as this node.
         if free.is_none() && last.boot == opening.boot {
             return Err(not_it(&node));
         }
@@ -155,9 +163,9 @@ impl Registration {
         self.find_node(opening).await?.ok_or_else(|| not_it(&node))
     }
 
-    /// Returns true if the node probably has a Kubernetes Node object. An automatically registered
-    /// node always counts, because the operator may not have reported its Node yet after a restart
-    /// of the whole cluster.
+    /// Returns true if the node probably has a Kubernetes Node object. This is assumed for every
+    /// automatically registered node, because after a restart of the whole cluster the operator may
+    /// not have reported the Node yet.
     fn may_have_a_node(&self, node: &Node) -> bool {
         node.joined || self.reads.facts().place(&node.name.small()).is_some()
     }
@@ -201,8 +209,9 @@ fn waits(node: &Node, until: &str) -> Failure {
     Failure::AnotherMachine { why }
 }
 
-/// Returns the error for a machine that another machine has replaced. The agent recognises the
-/// field name `boot_id`, and concludes that its pods have lost their addresses.
+/// Returns the error for a caller whose node name has been taken over by another machine. The agent
+/// recognises this error by the field name `boot_id`, and concludes that its pods have lost their
+/// addresses.
 fn replaced(node: &Node) -> Failure {
     Failure::Refused(Refusal::Invalid {
         field: "boot_id",

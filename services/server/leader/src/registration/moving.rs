@@ -2,12 +2,12 @@
 //! once the node has no sandboxes, or has rebooted. The node is removed, which returns its ENIs,
 //! and is then registered again.
 //!
-//! 1. Every second, the leader finds relabelled nodes and checks that they could be registered with
-//!    their new labels. If not, a node stays as it is.
-//! 2. Once the node is drained, admission refuses new sandboxes, and the agent returns the
+//! 1. Every second, the leader finds relabelled nodes and checks whether they could be registered
+//!    with their new labels. A node that fails this check stays as it is.
+//! 2. Once the node is drained, the leader refuses new sandboxes on it, and the agent returns the
 //!    addresses lent to it.
 //! 3. Once the node is empty, its next session renewal is refused. The agent then opens a new
-//!    session, which moves the node. The leader itself moves a node that has no agent.
+//!    session, which moves the node. If the node has no agent, the leader moves it directly.
 
 use super::joined::{Joined, Relabelled, Zones};
 use super::joining::{check_zone, unregistered};
@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 /// How often the leader checks for nodes whose labels have changed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Makes the check for relabelled nodes less frequent in large clusters. While no node needs to
-/// move, the leader skips one check for every this many nodes.
+/// move, `node count / NODES_PER_LOOK` checks are skipped after each check that runs.
 const NODES_PER_LOOK: usize = 1_000;
 
 impl Registration {
@@ -47,8 +47,8 @@ impl Registration {
         }
     }
 
-    /// Finds the nodes whose labels have changed, and moves those without an agent if they are
-    /// ready. Returns how many of the next periodic checks to skip.
+    /// Finds the nodes whose labels have changed. Moves any of them that have no agent and are
+    /// ready to move. Returns how many of the next periodic checks to skip.
     async fn find_moves(self: &Arc<Self>) -> Result<usize, Failure> {
         if !self.reads.role().leads() {
             self.admission.moves.replace(Vec::new());
@@ -102,8 +102,8 @@ impl Registration {
         let before = self.admission.moves.get(&node.name);
         let was_checked = before
             .is_some_and(|before| before.change == relabelled.change && before.obstacle.is_none());
-        // Check the target zone or pool only once until the node is drained. The check calls the
-        // cloud, and many nodes may wait days for their drain.
+        // While the node waits to be drained, check its target zone or pool only once. The check
+        // calls the cloud, and many nodes may wait for days.
         let obstacle = match was_checked && !is_drained {
             true => None,
             false => self
@@ -243,8 +243,11 @@ impl Registration {
     }
 }
 
-/// Returns true if the node certainly has no pods. After a restore it may run pods without an
-/// allocation, so there must also be no such stray pods and no open recovery.
+/// Returns true if the node certainly has no pods.
+///
+/// Having no allocations is not enough, because after a restore the node may run pods that the
+/// ledger lacks. So the recovery must be over, and must have found no such pods ("strays") on the
+/// node.
 fn is_empty(ledger: &Ledger, node: NodeId) -> bool {
     ledger.node_allocations(node).next().is_none()
         && ledger.node_strays(node).next().is_none()

@@ -31,8 +31,8 @@ struct Machine {
     identity: NodeIdentity,
     zone: Zone,
     instance_type: InstanceType,
-    /// The instance as the cloud describes it. `None` if the cloud did not return it, and the Node
-    /// object has all the necessary details.
+    /// The instance as the cloud describes it. `None` if the cloud did not return the instance,
+    /// which is only accepted if the Node object has all the necessary details.
     instance: Option<Instance>,
 }
 

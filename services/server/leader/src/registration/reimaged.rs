@@ -1,15 +1,16 @@
 //! Lets a re-imaged machine take over its old node name. Such a machine has a new identity and no
-//! stored state, just like an unrelated machine with the same name. It therefore needs proof that
-//! the old machine is gone:
+//! stored state, so it looks like an unrelated machine with the same name. Berth therefore needs
+//! proof that the old machine is gone:
 //!
 //! 1. Kubernetes reports the new machine under a different Node object, so the old Node must have
 //!    been deleted.
-//! 2. The old agent's session has expired, which requires a leader to be present for its full
-//!    lifetime. By then the old machine has stopped using its fenced addresses.
+//! 2. The old agent's session has expired. This only happens after a leader has waited for the
+//!    session's full lifetime. By then the old agent has blocked the static addresses that depend
+//!    on its session.
 //! 3. The pods that have addresses on the node are deleted.
 //!
-//! A machine that keeps its Node object also keeps its pods. In that case, having the old machine's
-//! IP address replaces conditions 1 and 3, and the start counts as a reboot.
+//! A re-imaged machine may also keep its Node object, and with it its pods. Instead of conditions 1
+//! and 3, it must then have the old machine's IP address. Its start is treated as a reboot.
 
 use super::{Known, Opening, Registration, advice, contest};
 use berth_domain::Ledger;
@@ -24,7 +25,7 @@ use berthd_facts::{Lookup, NodePlace};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// What the ledger still records about the old machine of a re-imaged node.
+/// What the ledger still records about the machine that a node had before it was re-imaged.
 struct Remains {
     is_silent: bool,
     /// True if the ledger may not know all pods on the old machine, because of a restore.
@@ -32,9 +33,11 @@ struct Remains {
     allocations: Vec<Arc<Allocation>>,
 }
 
-/// Returns true if a restored cluster's recovery is still waiting for the old machine's report, and
-/// also for unknown nodes. The wait for unknown nodes keeps the recovery open until the new machine
-/// has registered.
+/// Returns true if a cluster restored from a backup is still waiting for a report from the node's
+/// old machine.
+///
+/// The recovery must also be waiting for nodes that the ledger does not know. That second wait
+/// keeps the recovery open until the new machine has registered.
 fn is_awaited(ledger: &Ledger, node: NodeId) -> bool {
     let recovery = ledger.recovery().filter(|row| !row.kind.is_in_place());
     recovery.is_some_and(|row| row.waiting.contains(&node) && row.waiting.contains(&UNKNOWN_NODES))
@@ -45,9 +48,11 @@ fn uid_of(place: Option<NodePlace>, boot: &BootId) -> Option<NodeUid> {
     place.filter(|place| place.boot.as_ref() == Some(boot))?.uid
 }
 
-/// Returns the command that records the Kubernetes Node's UID for a node that renews its session.
-/// Returns `None` if the ledger already has this UID, or does not need it because an administrator
-/// registered the node.
+/// Returns the command that records the UID of a node's Kubernetes Node object. Called when the
+/// node renews its session.
+///
+/// Returns `None` if the ledger already has this UID. Also returns `None` if an administrator
+/// registered the node, because the UID is not needed then.
 pub(crate) fn uid_change(
     ledger: &Ledger,
     node: &NodeName,
@@ -61,9 +66,9 @@ pub(crate) fn uid_change(
 }
 
 impl Registration {
-    /// Returns true if the node's machine has come back with an empty disk under the same
-    /// Kubernetes Node, whatever its machine ID is. Returns an error if that seems to be the case
-    /// but is not proven yet.
+    /// Returns true if the node's machine has come back with an empty disk, but with the same
+    /// Kubernetes Node object. The machine ID does not matter. Returns an error if the disk seems
+    /// to have been wiped but that is not proven yet.
     pub(super) fn is_wiped(&self, known: &Known, opening: &Opening) -> Result<bool, Failure> {
         let node = &known.node;
         let (Some(last), Some(uid), Some(old)) = (&known.last, &node.uid, &node.endpoint) else {
@@ -143,10 +148,11 @@ impl Registration {
         }
     }
 
-    /// Returns true if this allocation of the old machine need not be waited for, because its pod
-    /// is deleted or is a DaemonSet pod with a dynamic address. A drain leaves DaemonSet pods, and
-    /// Kubernetes keeps them if the Node is re-created within a minute, so they would never be
-    /// deleted.
+    /// Returns true if this allocation on the old machine does not hold up the new machine. That is
+    /// the case if its pod is deleted, or is a DaemonSet pod with a dynamic address.
+    ///
+    /// Waiting for a DaemonSet pod could take forever. A drain does not evict it, and Kubernetes
+    /// keeps it if the Node is re-created within a minute.
     fn has_left(&self, row: &Allocation) -> bool {
         let fact = self
             .reads

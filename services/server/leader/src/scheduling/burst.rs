@@ -1,9 +1,9 @@
 //! Computes how many more pods a node can accept, such that all of them can start in whatever order
 //! they arrive. This module does no I/O.
 //!
-//! Pods of different classes (vSwitch and security groups) need separate ENIs, and so compete for
-//! the node's ENI slots. The ENI model gives the number of slots that each class would take if its
-//! pods came first. The sum must not exceed the node's spare slots.
+//! A pod's class is its vSwitch and security groups. Pods of different classes need separate ENIs,
+//! so they compete for the node's ENI slots. For each class, we compute how many slots it would
+//! take if its pods arrived first. The sum must not exceed the node's spare slots.
 
 use berth_domain::id::VSwitchId;
 use berth_domain::row::EniKind;
@@ -17,12 +17,12 @@ pub(super) struct Order {
     /// The vSwitch in which addresses are set aside for these pods. `None` if the node cannot get
     /// new addresses for them.
     pub source: Option<VSwitchId>,
-    /// The other vSwitches that these pods may use, and that have only a few addresses left. They
-    /// can run out at any moment, even just after an ENI slot was used for them.
+    /// Other vSwitches that these pods may use, but that are nearly out of addresses. Such a
+    /// vSwitch can run out at any moment, even just after the node has spent an ENI slot on it.
     pub doubtful: Vec<VSwitchId>,
 }
 
-/// A node's ENIs, together with the pods for which room has been set aside on them.
+/// A node's ENIs, together with the expected pods for which room on the node is reserved.
 #[derive(Clone, Debug)]
 pub(super) struct Burst {
     pub node: NodeEnis,
@@ -45,7 +45,7 @@ impl Burst {
         }
     }
 
-    /// Returns the number of pods that room is set aside for and whose need matches `is_meant`.
+    /// Counts the expected pods whose need satisfies `is_meant`.
     pub fn count(&self, is_meant: impl Fn(&Need) -> bool) -> u32 {
         let meant = self
             .promised
@@ -115,8 +115,9 @@ impl Burst {
         {
             return false;
         }
-        // Compute the ENI slots that each class of pods needs. Static and dynamic pods of the same
-        // class share ENIs, so only the larger of their two numbers counts.
+        // Compute how many ENI slots each class of pods needs. A class is a combination of
+        // vSwitches and security groups. Its static and dynamic pods share ENIs, so only the larger
+        // of their two slot counts is used.
         let mut classes: Vec<(&Need, u32)> = Vec::new();
         let mut creates_trunk = false;
         for (order, _) in &self.promised {
@@ -137,8 +138,9 @@ impl Burst {
         slots <= self.node.spare_slots() + u32::from(creates_trunk)
     }
 
-    /// Returns the most ENI slots that the order's pods can take, assuming that competing pods use
-    /// up as much of their room as possible. Returns `None` if one of the pods might not fit.
+    /// Returns the largest number of ENI slots that the order's pods could take. Assumes the worst
+    /// case, in which competing pods first fill as much of the shared room as they can. Returns
+    /// `None` if one of the pods might not fit.
     fn slots_taken(&self, order: &Order, node: &mut NodeEnis) -> Option<u32> {
         let spare = self.node.spare_slots();
         let used = |node: &NodeEnis| {
@@ -149,8 +151,8 @@ impl Burst {
             node.admit(&order.need).ok()?;
             late_pods += u32::from(late_pods > 0 || used(node) > 0);
         }
-        // Limit the result by the number of pods. Each pod takes at most one slot, and pods that
-        // fit before the first new ENI is needed take none.
+        // The pods cannot take more slots than there are pods, because each takes at most one. Pods
+        // that fit on the existing ENIs take none.
         let own_pods = self.count(|need| share_slots(need, &order.need));
         let wasted = if node.spec.is_dedicated(&order.need) {
             0
