@@ -33,8 +33,9 @@ impl OwnFiles {
         read(&self.authority)
     }
 
-    /// Replaces the key, and then the certificate. The two files briefly do not match. During that
-    /// time, a running program keeps its old pair and a starting program waits.
+    /// Replaces the key file, and then the certificate file. Between the two writes, the key does
+    /// not match the certificate. A program that is already running keeps using its old pair during
+    /// that time, and a program that is starting waits.
     pub fn write(&self, identity: &Identity) -> Result<(), WriteError> {
         replace(&self.key, identity.key.as_bytes(), SECRET)?;
         replace(&self.certificate, identity.certificate.as_bytes(), PUBLIC)

@@ -5,8 +5,8 @@ use std::time::Duration;
 /// The first backoff delay. It is short so that a watch that ended normally is resumed with no
 /// noticeable gap.
 const FIRST: Duration = Duration::from_millis(100);
-/// The longest backoff delay. A recovered API server is noticed within this time, and one that is
-/// down gets about twelve requests a minute for each kind.
+/// The longest backoff delay. If the API server recovers, the operator notices within this time.
+/// While it is down, the operator sends it about twelve requests a minute for each watched kind.
 const LONGEST: Duration = Duration::from_secs(5);
 
 /// An exponential backoff. The delay doubles with each consecutive attempt that ends quickly.

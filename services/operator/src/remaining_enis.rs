@@ -1,7 +1,8 @@
-//! Warns during `helm uninstall` if Berth's ENIs remain in the cloud account.
+//! Warns during `helm uninstall` if ENIs (cloud network interfaces) that Berth created remain in
+//! the cloud account.
 //!
-//! The uninstall hook runs after the servers are gone, and has no certificate. So the leading
-//! operator records in advance, in a ConfigMap annotation, whether any ENIs exist.
+//! The uninstall hook cannot ask the servers: it runs after they are gone, and has no certificate.
+//! So the leading operator records in advance, in a ConfigMap annotation, whether any ENIs exist.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -20,11 +21,12 @@ use crate::runner::{Runner, TaskError};
 use crate::subnets::NOTE;
 use crate::{Error, cluster};
 
-/// Set by the operator on the ConfigMap berth-cluster. It records whether Berth has any ENIs, so
-/// that `helm uninstall` can warn about them.
+/// The annotation that records whether Berth has any ENIs, so that `helm uninstall` can warn about
+/// them. The operator sets it on the ConfigMap berth-cluster.
 const HAS_ENIS: &str = "berth.io/has-enis";
-/// How often the servers are asked whether ENIs exist. The interval is short because users
-/// uninstall right after running `berthctl cloud release`.
+/// How often the servers are asked whether ENIs exist. Users run `berthctl cloud release` to return
+/// the ENIs, and uninstall right afterwards. The interval is short, so that the annotation is up to
+/// date by then.
 const INTERVAL: Duration = Duration::from_secs(1);
 const REMEDY: &str = "Running pods still need theirs. To return them, install Berth again with the same values, \
     run `kubectl berth cloud release`, and uninstall.";

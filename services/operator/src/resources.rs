@@ -1,5 +1,5 @@
-//! Applies Berth's custom resources to the ledger. Each kind defines how its spec maps to a row (an
-//! entry) of the ledger, and one generic controller does the rest.
+//! Applies Berth's custom resources to the ledger, the servers' replicated database. Each kind of
+//! resource defines how its spec maps to a row in the ledger. One generic controller does the rest.
 
 mod api;
 mod bgp_peer;
@@ -91,8 +91,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Starts watching Berth's custom resources and reporting them to the servers, so that pods can
-/// wait for objects that are not applied yet.
+/// Starts watching Berth's custom resources and reporting them to the servers. The servers then
+/// know about objects that are not applied yet, and can make a pod wait for such an object.
 pub(crate) fn follow(feed: &mut Feed, kubernetes: &kube::Client, tell: &mpsc::Sender<Told>) {
     feed.follow::<Declared<vswitch::VSwitch>>(kubernetes, tell);
     feed.follow::<Declared<claim::IpClaim>>(kubernetes, tell);

@@ -15,19 +15,21 @@ use super::container::Container;
 use super::metadata::Owner;
 use super::{Metadata, Name, Object, mesh};
 
-/// The annotation on a static pod's mirror object that holds the uid by which the kubelet and
-/// runtime know the pod. The mirror object itself has a different uid.
+/// The annotation that holds the real uid of a static pod. Kubernetes represents a static pod by a
+/// mirror Pod with a different uid. The kubelet and the container runtime use the uid in this
+/// annotation.
 pub const MIRRORED_UID: &str = "kubernetes.io/config.mirror";
 /// The label on each pod of a Deployment. Its value is the suffix of the ReplicaSet's name.
 const TEMPLATE_HASH: &str = "pod-template-hash";
-/// The annotation that controls whether Service addresses are translated at a pod's sockets. The
-/// servers apply it, and it overrides the opt-out reasons that this module detects.
+/// The pod annotation that controls whether Berth translates Service addresses at the pod's
+/// sockets. This module only reports reasons not to translate them, such as a service mesh. The
+/// servers evaluate the annotation, and it overrides those reasons.
 const SOCKET_SERVICES: &str = "berth.io/socket-services";
 /// The most addresses to report from a pod's network status annotation. The servers would ignore
 /// any more.
 const ANNOTATED_ADDRESSES_MAX: usize = 32;
-/// Word prefixes that identify runtime classes whose pods have their own kernel or network stack. A
-/// class matches if any word of its name starts with one of them.
+/// Prefixes that identify the runtime classes whose pods have their own kernel or network stack. A
+/// class matches if any word of its name starts with one of the prefixes, as in "kata-qemu".
 const SANDBOXES: [&str; 10] = [
     "kata",
     "gvisor",
@@ -88,9 +90,10 @@ impl Pod {
     /// Returns the pod's controller as "KIND/NAME", such as "StatefulSet/web", or an empty string
     /// if it has none.
     ///
-    /// A Deployment's pod is owned by a ReplicaSet, whose name is the Deployment's name plus the
-    /// hash in the pod's label. The Deployment is derived from that name, so the operator does not
-    /// need to watch ReplicaSets.
+    /// A Deployment's pod is owned by a ReplicaSet, but the Deployment is returned instead. The
+    /// ReplicaSet's name is the Deployment's name followed by the hash in the pod's
+    /// `pod-template-hash` label. Removing that hash gives the Deployment's name, so the operator
+    /// does not need to watch ReplicaSets.
     fn owner(&self) -> String {
         let Some(Owner { kind, name, .. }) = self.metadata.controller() else {
             return String::new();

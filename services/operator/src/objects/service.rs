@@ -1,6 +1,7 @@
-//! Converts Services into reports for Berth's eBPF data path (DataPath V2). A Service that
-//! kube-proxy would skip is reported as deleted, because it may have been reported earlier with
-//! another type.
+//! Converts Services into reports for Berth's eBPF data path (DataPath V2).
+//!
+//! A Service that kube-proxy would skip is reported as deleted, not just ignored. Its type may have
+//! changed, so the servers may still have an earlier report of it.
 
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{NamedServicePort, ServiceFact};

@@ -1,5 +1,6 @@
-//! Converts KubeVirt's objects, and the IPAMClaims of the Network Plumbing Working Group's
-//! standard, into reports for the servers. A cluster may lack the CRDs of either.
+//! Converts KubeVirt's objects and IPAMClaims into reports for the servers. IPAMClaim is a standard
+//! resource from the Kubernetes Network Plumbing Working Group. A cluster may not have the CRDs of
+//! either project.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -82,8 +83,9 @@ struct MigrationState {
     failed: bool,
 }
 
-/// Maps each of the pod's interfaces to the IPAMClaim that its Multus annotation references. As in
-/// Multus, an unnamed interface is called `netN`, where N is its position in the list.
+/// Returns the IPAMClaim that each of the pod's interfaces should use, according to the pod's
+/// Multus annotation. The keys are interface names. As in Multus, an unnamed interface is called
+/// `netN`, where N is its position in the annotation's list.
 pub(super) fn references(pod: &Metadata) -> HashMap<String, String> {
     // Ignore the annotation if it is not JSON. Its short, comma-separated form cannot reference an
     // IPAMClaim.

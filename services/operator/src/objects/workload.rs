@@ -114,9 +114,9 @@ impl Workload {
             .metadata;
         let mut misplaced = self.metadata.annotations;
         misplaced.extend(job.metadata.annotations);
-        // Keep the Berth annotations that were mistakenly put on the workload instead of its pod
-        // template. Skip Jobs that belong to a CronJob, because they only repeat the CronJob's
-        // mistake.
+        // Find Berth annotations that the user mistakenly put on the workload instead of on its pod
+        // template. Skip Jobs that belong to a CronJob, because the mistake is already reported for
+        // the CronJob.
         misplaced.retain(|name, _| {
             owner.is_none() && name.starts_with(OWN) && !pod.annotations.contains_key(name)
         });

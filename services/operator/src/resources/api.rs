@@ -16,8 +16,9 @@ use crate::runner::Runner;
 
 /// The API version of Berth's custom resources, and also of Terway's PodNetworking.
 const VERSION: &str = "v1beta1";
-/// The finalizer on Berth's custom resources. It delays an object's deletion until the subnet,
-/// claim or other setting that it declares has been deleted from the ledger.
+/// The finalizer on Berth's custom resources. Each object declares something in Berth's ledger,
+/// such as a subnet or a claim. The finalizer keeps a deleted object in Kubernetes until that
+/// ledger entry has been deleted too.
 const FINALIZER: &str = "berth.io/ledger";
 const FIELD_MANAGER: &str = "berth-operator";
 /// The number of objects to request per page of a list.
@@ -181,7 +182,9 @@ impl Resources {
     }
 
     /// Returns the uid of this kind's CRD, or `None` if the CRD is missing or being deleted.
-    /// Kubernetes marks a CRD as deleted before it deletes any of its objects.
+    ///
+    /// Kubernetes marks a CRD as deleted before it deletes the CRD's objects. So callers can use
+    /// this to tell whether an object is only being deleted along with its CRD.
     pub async fn definition_uid(&self) -> Result<Option<String>, Failure> {
         let definition = ApiResource::erase::<CustomResourceDefinition>(&());
         let api = Api::<DynamicObject>::all_with(self.kubernetes.clone(), &definition);

@@ -1,6 +1,6 @@
 //! Applies `BGPPeer` objects, which describe a BGP router with the same field names as MetalLB.
-//! Before a peer is stored in the ledger, its node selectors are resolved to node names, and its
-//! Secret to the password.
+//! Before the operator stores a peer in the ledger, it turns the node selectors into node names,
+//! and reads the password from the Secret.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +22,9 @@ use super::{Context, Kind};
 use crate::failure::within;
 
 const PASSWORD_KEY: &str = "password";
-/// The minimum number of revisions that the ledger skips when it is restored. A restore may bring
-/// back an old password, so a jump of this size makes the operator apply the peer again.
+/// When the ledger is restored from a backup, its revision jumps ahead by at least this much. A
+/// restore may bring back an old BGP password, so the operator applies the peer again after such a
+/// jump.
 const RESTORE_JUMP: u64 = 1 << 40;
 
 #[derive(Default, Deserialize)]
@@ -52,8 +53,9 @@ pub struct BgpPeer {
     /// The names of the nodes that `node_selectors` match, or `None` for all nodes.
     #[serde(skip)]
     nodes: Option<Vec<String>>,
-    /// The uid of the password's Secret. It salts the hash in the object's status, so that readers
-    /// of the status cannot test guessed passwords against it.
+    /// The uid of the Secret that holds the password. The object's status contains a hash of the
+    /// password, and this uid is the salt. So someone who can only read the status cannot use the
+    /// hash to test guessed passwords.
     #[serde(skip)]
     secret_uid: Option<String>,
 }
@@ -136,8 +138,9 @@ impl Spec for BgpPeer {
             })
         };
         let outcome = set(peer.clone()).await;
-        // If the update was refused, at least remove the nodes that are no longer selected.
-        // Otherwise two peers of the same router that swap nodes would block each other forever.
+        // If the update was refused, at least remove the nodes that are no longer selected. This
+        // prevents a deadlock when two BGPPeers for the same router swap their nodes. Each update
+        // would be refused for as long as the other peer still had those nodes.
         if let (Err(Error::Refused(_)), Some(names)) = (&outcome, self.remaining_nodes(before)) {
             let nodes = Some(NodeNames { names });
             drop(set(v1::BgpPeer { nodes, ..peer }).await);
@@ -154,8 +157,8 @@ impl Spec for BgpPeer {
 }
 
 impl BgpPeer {
-    /// Returns the peer's nodes in the ledger that the selectors still match. Returns `None` if no
-    /// node has dropped out.
+    /// Returns the nodes that the peer has in the ledger (`before`) and that its selectors still
+    /// match. Returns `None` if the selectors still match all of those nodes.
     fn remaining_nodes(&self, before: Option<&Row>) -> Option<Vec<String>> {
         let (old, mut names) = (before?.settings["nodes"].as_array()?, self.nodes.clone()?);
         names.retain(|name| old.iter().any(|known| known == name));

@@ -1,6 +1,8 @@
-//! Applies `IPClaim` objects. Each declares a static address that exists as long as the object
-//! does. It replaces an existing claim only if a pod has just created that claim, before the object
-//! was applied.
+//! Applies `IPClaim` objects. Each object declares a claim, which is a static address that stays
+//! reserved for as long as the object exists.
+//!
+//! An object normally does not replace an existing claim. The exception is a claim that a pod has
+//! just created, before the operator could apply the object.
 
 mod changes;
 mod egress;
@@ -23,8 +25,8 @@ use serde_json::{Value, json};
 use super::Kind;
 use super::spec::{Problem, Row, Spec, Target, Versions, ranges, texts};
 
-/// The release policy of a claim that an IPClaim declares. With any other policy, the claim could
-/// end while its object still exists.
+/// The release policy of a claim that an IPClaim declares. With any other policy, Berth could
+/// release the address while the IPClaim still exists.
 const POLICY: &str = "never";
 
 #[derive(Default, Deserialize)]
@@ -114,8 +116,8 @@ impl Spec for IpClaim {
             );
             return Err(Problem::new("Conflict", message));
         }
-        // Set the release policy. This also takes ownership of a claim that a pod created, so that
-        // later edits of the object do not replace the claim.
+        // Set the release policy to "never". If a pod created the claim, this request also makes
+        // the object its owner. That prevents later edits of the object from replacing the claim.
         if !at.is_owner || settings["policy"] != POLICY {
             let request = ExtendClaimRequest {
                 change: at.change(),
@@ -142,8 +144,8 @@ impl Spec for IpClaim {
         changes::update(berth, last, |claim| Row::from(claim).version()).await
     }
 
-    /// Returns the problems of waiting pods, keyed by claim name, so that each problem also appears
-    /// on the pod's IPClaim.
+    /// Returns the reasons why pods are waiting for an address, keyed by the name of each pod's
+    /// claim. This lets the status of a pod's IPClaim show the problem too.
     async fn troubles(berth: &Client, cluster: &str) -> Result<HashMap<String, Problem>, Error> {
         let cluster = cluster.to_owned();
         let answer = berth.list_troubles(ListTroublesRequest { cluster }).await?;
@@ -177,9 +179,11 @@ impl IpClaim {
         })
     }
 
-    /// Builds the request that creates the claim. If the object's status shows addresses that still
-    /// fit the spec, it asks for those. A claim that the ledger has lost, for example in a restore,
-    /// then gets its addresses back.
+    /// Builds the request that creates the claim.
+    ///
+    /// The object's status may show the addresses that the claim had before. If they still fit the
+    /// spec, the request asks for the same addresses. So a claim that the ledger has lost, for
+    /// example in a restore from backup, gets its addresses back.
     fn to_create(&self, at: &Target) -> CreateClaimRequest {
         let mut vswitches = self.v_switch_options.iter().cloned();
         let addresses = match self.moved(at.status) {
@@ -222,9 +226,11 @@ impl IpClaim {
             .or(differ.then_some("securityGroupIDs")))
     }
 
-    /// Returns "vSwitch" or "addresses" if that field of `found` contradicts this spec. `found` is
-    /// either a claim's settings or an object's status. Any address is accepted in an IP family for
-    /// which the spec names none.
+    /// Checks whether a claim's vSwitch and addresses fit this spec. `found` is either the claim's
+    /// settings or the object's status. Returns the name of the first field that does not fit:
+    /// "vSwitch" or "addresses".
+    ///
+    /// If the spec names no address in an IP family, any address of that family fits.
     fn moved(&self, found: &Value) -> Result<Option<&'static str>, Problem> {
         if !self
             .v_switch_options
@@ -258,8 +264,8 @@ impl From<Claim> for Row {
             status: json!({
                 "vSwitch": row.vswitch, "addresses": row.addresses, "state": row.state, "pod": row.holder_pod, "node": row.node,
             }),
-            // Always attempt the deletion, because only the servers can tell whether the pod that
-            // holds the address is already terminating.
+            // Report the claim as unused, so that the operator always tries to delete it. Only the
+            // servers can tell whether the pod that holds the address is already terminating.
             is_used: false,
             warnings: Vec::from_iter((!row.lost_to.is_empty()).then_some(lost)),
             unservable: None,

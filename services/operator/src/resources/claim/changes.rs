@@ -8,12 +8,13 @@ use berth_proto::v1::{Claim, GetClaimRequest, ListClaimsRequest, ListHistoryRequ
 
 use crate::resources::spec::Versions;
 
-/// The most history events to read, which is one page. If there are more, or a recovery has made
-/// the revision jump, all claims are read instead.
+/// The maximum number of history events to read, which is one page. If the ledger's revision has
+/// advanced by more than that, all claims are read instead. A disaster recovery causes this too,
+/// because it makes the revision jump.
 const EVENTS_MAX: u32 = 500;
 
-/// Updates `versions` to the ledger's current claims. For each claim, it stores the value that
-/// `keep` computes.
+/// Brings `versions` up to date with the claims in the ledger. Instead of the whole claim, it
+/// stores the value that `keep` computes from the claim.
 pub async fn update<T>(
     berth: &Client,
     mut versions: Versions<T>,
@@ -28,9 +29,9 @@ pub async fn update<T>(
     let Versions { rows, passing, .. } = &mut versions;
     let were_passing = std::mem::take(passing);
     let mut insert = |rows: &mut HashMap<String, T>, claim: Claim| {
-        // Reread these claims at the next resync, because they change without a history event. A
-        // handover to a new pod ends by itself, and an egress claim's pods and announcing nodes
-        // vary.
+        // Some claims change without a history event, so read them again at the next resync. A
+        // claim that is being handed over to a new pod leaves that state by itself. An egress
+        // claim's lists of pods and announcing nodes can change at any time.
         if claim.state == "handover" || claim.egress.is_some() {
             passing.push(claim.name.clone());
         }

@@ -1,8 +1,8 @@
-//! Generates an IPClaim object for each claim that no user-written IPClaim declares, and frees the
-//! claim when a user deletes that object.
+//! Generates an IPClaim object for each claim (static address) in the ledger that has no
+//! user-written IPClaim. If a user deletes the generated object, the claim is freed.
 //!
-//! The ledger is the source of truth. A generated object never creates or extends a claim, and its
-//! name contains the id of the only claim that it can free.
+//! The ledger is the source of truth, so a generated object never creates or extends a claim. The
+//! object's name contains the claim's id, and deleting the object can free only that claim.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
@@ -32,11 +32,13 @@ use crate::resources::controller::{is_deleted, is_paused};
 use crate::resources::spec::{Problem, Row, Spec, Versions};
 use crate::resources::{Context, GATHER, Kind};
 
-/// The lowest cluster version at which IPClaim objects are generated. Below it, the cluster can be
-/// rolled back to an older operator, which would mistake generated objects for user-written ones.
+/// The lowest cluster version at which IPClaim objects are generated. A cluster with a lower
+/// version can still be rolled back to an older release. That release's operator would mistake
+/// generated objects for user-written ones.
 const CLUSTER_VERSION_MIN: u32 = 11;
-/// How often to retry freeing the claim of a deleted object while a pod still uses it. The interval
-/// is short because the pod may end at any time, and its replacement would take the claim again.
+/// How often to retry freeing a claim whose IPClaim was deleted while a pod still uses the address.
+/// The interval is short, so that the claim is freed soon after the pod ends. Otherwise the pod's
+/// replacement would take the claim again.
 const DELETE_AGAIN: Duration = Duration::from_secs(2);
 /// How long to wait before retrying a namespace that refused a new object. Claims outlive their
 /// namespaces, so the namespace may be gone for good.
@@ -48,15 +50,16 @@ struct Generator<'a> {
     context: &'a Context<'a>,
     resources: Resources,
     claims: Versions<Arc<Shown>>,
-    /// This cluster's claims, keyed by their generated objects. The entries are outdated while
-    /// `claims` has no revision.
+    /// This cluster's claims, indexed by the key of each claim's generated IPClaim. The entries may
+    /// be outdated while `claims.revision` is `None`.
     shown: HashMap<Key, Arc<Shown>>,
     /// Maps each user-written IPClaim to the name of the claim that it declares. `declarers` is the
     /// reverse map.
     declared: HashMap<Key, String>,
     declarers: HashMap<String, HashSet<Key>>,
-    /// The keys of the generated objects that have changed, or whose claim's user-written IPClaim
-    /// has changed, since `claims` was read.
+    /// The keys of the generated IPClaims that may be affected by a change in Kubernetes since
+    /// `claims` was read. Either the generated object itself has changed, or a user-written IPClaim
+    /// for the same claim has.
     changed: HashSet<Key>,
     due: HashSet<Key>,
     /// The keys of the generated objects to retry at the next resync.
@@ -128,8 +131,8 @@ pub(in crate::resources) async fn run(context: &Context<'_>) -> Infallible {
 
 impl Generator<'_> {
     /// Reads the claims from the ledger, and queues the generated objects whose claims have
-    /// changed. No claims are known while the servers are unreachable or the cluster version is too
-    /// low.
+    /// changed. If the servers are unreachable or the cluster version is too low, `claims` is left
+    /// empty and has no revision.
     async fn resync(&mut self) {
         self.due.extend(self.failed.drain());
         self.changed.clear();
@@ -270,9 +273,9 @@ impl Generator<'_> {
                 Ok(())
             }
             (Some(object), claim) => self.update(&object, claim).await,
-            // Generate an object only after each user-written IPClaim for this claim has been
-            // processed. Such an object may have just created the claim, and be about to take
-            // ownership of it.
+            // Generate an object only after all user-written IPClaims for this claim have been
+            // processed. One of them may have just created the claim and be about to become its
+            // owner. A generated object would then be unnecessary.
             (None, Some(claim)) if declarers.iter().all(|object| is_observed(object)) => {
                 self.create(key, claim).await
             }
@@ -280,9 +283,12 @@ impl Generator<'_> {
         }
     }
 
-    /// Returns true if the claim was deleted or replaced since the last resync, as happens when its
-    /// IPClaim is deleted. The lookup makes the leader read all nodes, so it is done only if a
-    /// related object has changed or a user-written IPClaim declares the claim.
+    /// Returns true if the claim was deleted or replaced since the last resync. This happens, for
+    /// example, when its IPClaim is deleted.
+    ///
+    /// Looking up a claim is expensive, because the leading server has to read all nodes. So the
+    /// lookup is done only if a related object has changed, or if a user-written IPClaim declares
+    /// the claim.
     async fn has_just_ended(&self, key: &Key, claim: &Claim) -> Result<bool, Trouble> {
         if !self.changed.contains(key) && !self.declarers.contains_key(&claim.name) {
             return Ok(false);
@@ -344,8 +350,8 @@ impl Generator<'_> {
         }
     }
 
-    /// Handles a deleted generated object. It frees the claim once no pod uses it, with no time
-    /// limit, and then removes the finalizer.
+    /// Handles a generated IPClaim that is being deleted. It waits, with no time limit, until no
+    /// pod uses the claim. It then frees the claim and removes the finalizer.
     async fn finalize(
         &mut self,
         key: &Key,
@@ -451,9 +457,9 @@ fn identity(claim: &Claim) -> &str {
     claim.name.splitn(3, '/').last().unwrap_or_default()
 }
 
-/// Builds the spec of a generated object, in the form that a user-written IPClaim would need to
-/// take over the claim. Claims of an IPClaimTemplate or a virtual machine have no such form, and
-/// get only the vSwitch.
+/// Builds the spec of a generated IPClaim. It is the same spec that a user would have to write to
+/// take over the claim. A user cannot take over the claims of an IPClaimTemplate or a virtual
+/// machine in this way, so their spec contains only the vSwitch.
 fn spec(claim: &Claim) -> Value {
     let mut spec = json!({"vSwitchOptions": [claim.vswitch]});
     let identity = identity(claim);
