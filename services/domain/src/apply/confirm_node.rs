@@ -189,13 +189,13 @@ impl<'a, 'b> Work<'a, 'b> {
     /// Releases the node's restored allocations that the report does not list, because those
     /// sandboxes have ended.
     ///
-    /// Other pods may have used the addresses since the backup. If such an allocation stayed, a new
-    /// sandbox could take over its address at once, without waiting for the last user's interface
-    /// to disappear.
+    /// It is not safe to keep such an allocation. Another pod may have used its address since the
+    /// backup, and that pod's interface may still exist. A new sandbox could take over the address
+    /// from the old allocation without waiting for that interface to disappear.
     fn end_unnamed(&mut self) {
         let context = self.context;
-        // An administrator's confirmation only rules out pods that the ledger lacks, so it releases
-        // nothing.
+        // An administrator confirms only that the node runs no pods besides those in the ledger.
+        // That does not show that any pod has ended, so release nothing.
         if context.ledger.version() < MACHINES || self.command.word == Word::Admin {
             return;
         }
@@ -211,9 +211,11 @@ impl<'a, 'b> Work<'a, 'b> {
         }
     }
 
-    /// Handles a reported sandbox whose DEL has already arrived. Its interface may still exist, so
-    /// its unassigned addresses start the usual cooling period. For static addresses, `claims`
-    /// records whether the sandbox was the claim's own pod.
+    /// Handles a reported sandbox whose DEL has already arrived. The sandbox's interface may still
+    /// exist. So those of its addresses that are unassigned start the usual cooling period.
+    ///
+    /// If one of its addresses belongs to a claim, that claim is added to `claims`. The value is
+    /// true if the sandbox was the claim's own pod.
     fn let_rest(&mut self, live: &Live, claims: &mut BTreeMap<ClaimId, bool>) {
         for address in live.addresses.iter().copied() {
             if self.now.contains_key(&address) {
@@ -291,9 +293,11 @@ impl<'a, 'b> Work<'a, 'b> {
         }
     }
 
-    /// Frees the node's pre-allocated addresses, now that the report shows that no sandbox uses
-    /// them. Addresses on an ENI stay pre-allocated there. They are no longer lent to the agent,
-    /// because loans from before the recovery are void.
+    /// Frees the node's pre-allocated addresses, because the report shows that no sandbox uses
+    /// them.
+    ///
+    /// Addresses on an ENI stay pre-allocated there. Those that were lent to the agent are taken
+    /// back, because a recovery cancels all loans.
     fn free_idle(&mut self) {
         let since = self.context.revision;
         let standing: Vec<_> = match self.command.node {

@@ -88,8 +88,8 @@ pub(super) fn keep(
     hold(context, changes, vswitch, claim, addresses)
 }
 
-/// Adds the changes that give these addresses to the claim. They must be free, or be a complete set
-/// (one for each IP family) that is pre-allocated on one ENI.
+/// Adds the changes that give these addresses to the claim. The addresses must be free, or all be
+/// pre-allocated on the same ENI. In the second case, there must be one for each IP family.
 pub(super) fn hold(
     context: &Context,
     changes: &mut Vec<Change>,
@@ -118,9 +118,11 @@ pub(super) fn hold(
     Ok(())
 }
 
-/// Returns the managed ENI on which all these addresses are pre-allocated, unless one of them
-/// cannot leave that ENI. A claim takes such addresses where they are, because freeing them first
-/// would need a cloud job.
+/// Returns the ENI on which all these addresses are pre-allocated. Returns `None` if Berth does not
+/// manage that ENI, or if one of the addresses can never leave it.
+///
+/// A claim can take such addresses while they stay on the ENI. Freeing them first would need a
+/// cloud job.
 fn warm_on_eni(context: &Context, addresses: &[IpAddr]) -> Option<OnEni> {
     let ledger = context.ledger;
     let state = ledger.address_state(*addresses.first()?);
@@ -195,8 +197,8 @@ pub(super) fn made(claim: Claim) -> Change {
     }
 }
 
-/// Checks the name of a new claim. It must be unused, and must not have an empty pod name. It must
-/// not be a slot either, because only a claim template creates slots.
+/// Checks the name of a new claim. The name must be unused, and its pod name must not be empty.
+/// Names like "web#2" are refused, because only a claim template creates such claims.
 pub(super) fn check_name(context: &Context, name: &ClaimName) -> Result<(), Refusal> {
     match &name.identity {
         ClaimIdentity::Pod(pod) if pod.as_str().is_empty() => {
@@ -221,8 +223,8 @@ pub(super) fn check_name(context: &Context, name: &ClaimName) -> Result<(), Refu
     }
 }
 
-/// Checks that the release policy suits this kind of claim. It must be able to trigger, and must
-/// not delete a claim that successive pods are meant to share.
+/// Checks that the release policy suits this kind of claim. For example, `OnScaleDown` could never
+/// trigger for a claim with a key. `Delete` would remove a claim that the next pod is meant to use.
 pub(super) fn check_policy(name: &ClaimName, policy: Policy) -> Result<(), Refusal> {
     let reason = match (&name.identity, policy) {
         (ClaimIdentity::Pod(_) | ClaimIdentity::Interface(_), _)

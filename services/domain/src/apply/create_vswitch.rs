@@ -115,8 +115,8 @@ pub(super) fn with_exclusions(
     }
 }
 
-/// Returns the vSwitch's excluded ranges plus the addresses that the cloud reserves for itself.
-/// Reserved addresses that are already in use are left out, so that their users keep them.
+/// Returns the vSwitch's excluded ranges, plus the addresses that the cloud reserves for itself. If
+/// Berth has already assigned such an address, it is not excluded, so that its user keeps it.
 pub(super) fn with_the_clouds(context: &Context, row: &VSwitch) -> Vec<AddressRange> {
     let kept = { row.subnets() }.filter_map(|subnet| subnet.kept_by_the_cloud(row.kind));
     let numbers = kept.flat_map(|range| number(range.first)..=number(range.last));
@@ -129,8 +129,11 @@ pub(super) fn with_the_clouds(context: &Context, row: &VSwitch) -> Vec<AddressRa
     merge(row.excluded.iter().copied().chain(unused).collect())
 }
 
-/// Returns the changes that quarantine the vSwitch's addresses that nodes have reported as in use.
-/// That happens if the vSwitch existed before a restore, and is now created again.
+/// Returns the changes that quarantine those addresses of a new vSwitch that running pods already
+/// use.
+///
+/// This happens after a restore from a backup that lacks the vSwitch. The nodes have reported the
+/// pods, and the vSwitch is now being created again.
 pub(super) fn lived_in(context: &Context, row: &VSwitch) -> Vec<Change> {
     let addresses = context.ledger.strays().flat_map(|stray| &stray.addresses);
     let inside = |address: &&IpAddr| row.contains(**address) && !row.excludes(**address);

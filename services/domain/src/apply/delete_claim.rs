@@ -104,8 +104,8 @@ pub(super) fn cool(context: &Context, changes: &mut Vec<Change>, claim: &Claim) 
     }
 }
 
-/// Releases the allocation that uses the claim, as if its addresses were dynamic. A tombstone
-/// ensures that a repeat of its ADD is refused.
+/// Releases the allocation that uses the claim, as if its addresses were dynamic. It also records
+/// the sandbox as deleted, so that a repeat of its ADD is refused.
 fn end_holder(context: &Context, changes: &mut Vec<Change>, key: &Arc<AttachmentKey>) {
     let Some(holder) = context.ledger.allocation(key) else {
         return;

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 /// The address states that do not prevent deleting a vSwitch, because no pod or claim has such an
 /// address.
 const FORGETTABLE: [&str; 3] = ["free", "cooling", "excluded"];
-/// The state of addresses that something outside Berth uses. Before cluster version 4, they
-/// prevented deleting the vSwitch.
+/// The state of addresses that are used by something outside Berth. Before cluster version 4, such
+/// addresses prevented the deletion of their vSwitch.
 const FOREIGN: &str = "foreign";
 /// The state of addresses that are pre-allocated to nodes for their next pods.
 const IDLE: &str = "idle";

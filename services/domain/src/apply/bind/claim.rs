@@ -16,7 +16,8 @@ use crate::row::{
 use crate::version::AUDIT;
 use std::sync::Arc;
 
-/// How an ADD relates to a claim, after validation.
+/// The claim that an ADD uses, if any, and how the ADD uses it. This is the result of validating
+/// the request.
 pub(super) enum Wanted {
     /// The addresses are dynamic, and belong to no claim.
     Dynamic,
@@ -89,9 +90,9 @@ pub(super) fn wanted(
         }
         BindClaim::Existing(id) => {
             let claim = context.ledger.claim(*id).ok_or_else(chosen_again)?;
-            // Only a claim that is named after a pod can be requested by ID here. Retries were
-            // handled earlier, and a new request for a slot or key must state why the pod may use
-            // it.
+            // `Existing` is valid only for a claim that is named after a pod. A claim of a template
+            // or with a key needs `Slot` or `Key`, which state why the pod may use it. Retries do
+            // not get this far.
             if claim.name.pod().is_none() {
                 return Err(chosen_again());
             }
@@ -105,8 +106,8 @@ pub(super) fn wanted(
         }
         BindClaim::Elsewhere(id) => {
             let claim = context.ledger.claim(*id);
-            // Only a claim that is named after a pod can follow it to another vSwitch. Slot and key
-            // claims stay where they are.
+            // Only a claim that is named after a pod can follow its pod to another vSwitch. Claims
+            // of a template or with a key stay where they are.
             let moves = |claim: &&Arc<Claim>| {
                 claim.name.pod().is_some() && claim.vswitch != command.vswitch
             };
@@ -119,17 +120,18 @@ pub(super) fn wanted(
             }
             let vswitch = &context.vswitch(command.vswitch)?.row;
             security_groups::of_claim(vswitch, &claim.security_groups)?;
-            // Before cluster version 11, wait for any cloud job that is moving the old addresses.
-            // Later versions do not wait, because a job cannot finish while its zone is down. The
-            // job keeps the old addresses from being reused until it ends.
+            // A cloud job may be moving the claim's old addresses. Before cluster version 11, the
+            // ADD waits for that job. Later versions do not wait, because the job cannot finish
+            // while its zone is down. This is safe, because the old addresses cannot be reused
+            // until the job ends.
             if context.ledger.version() < crate::version::LOSSES {
                 check_arrived(context, claim)?;
             }
             check_holder(context, command, claim, ended)?;
             Ok(Wanted::Elsewhere(claim.clone()))
         }
-        // If the pod has a claim under its own name, that claim takes precedence, so the leader
-        // must choose again.
+        // A claim that is named after the pod takes precedence over other claims. If there is one,
+        // the leader must choose again.
         BindClaim::Slot { .. } | BindClaim::Key { .. } | BindClaim::Owned { .. }
             if has_own_claim(context, command, &own) =>
         {
@@ -218,8 +220,9 @@ fn existing(
     Ok(Wanted::Existing(claim.clone()))
 }
 
-/// Handles a claim that successive pods share, such as a slot or a key. Uses the existing claim
-/// with the name in `new`, or returns `new` if the claim must be created.
+/// Handles a claim that different pods use one after another, such as a claim of a template or with
+/// a key. `new` describes the claim as it would be created. If a claim with that name exists, it is
+/// used instead.
 fn shared(
     context: &Context,
     command: &Bind,
@@ -272,11 +275,12 @@ fn anothers(name: &ClaimName, own: &ClaimName) -> Refusal {
     invalid("claim", reason)
 }
 
-/// Checks that the claim's previous pod can no longer use the addresses. Any of these proves that:
-/// - its DEL has arrived, and the waiting period after it has passed,
-/// - this ADD is for a newer sandbox of the same pod on the same node,
-/// - this ADD comes from the same node after a reboot, or
-/// - its node's session has expired, and the node has blocked the address.
+/// Checks that the claim's previous pod can no longer use the addresses. Each of these counts as
+/// proof:
+/// - The previous pod's DEL has arrived, and the waiting period after it has passed.
+/// - This ADD is for a newer sandbox of the same pod on the same node.
+/// - This ADD comes from the previous pod's node, after a reboot.
+/// - The session of that node has expired, so the node has blocked the address.
 ///
 /// If the previous allocation still exists, it is added to `ended`.
 fn check_holder(

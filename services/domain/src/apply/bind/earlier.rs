@@ -44,9 +44,9 @@ pub(super) fn of_key(
     };
     let same_boot = bound.boot == command.boot;
     if matches!(lending, Lending::Given { .. }) && bound.node == command.node {
-        // The agent has already given lent addresses to the sandbox, for example because the reply
-        // to its first request was lost. The sandbox uses those, so they replace a different
-        // allocation.
+        // The agent has already given lent addresses to the sandbox. The ledger may have another
+        // allocation for it, for example if the reply to an earlier request was lost. The sandbox
+        // really uses the lent addresses, so they replace that allocation.
         return Ok(match same_boot && bound.addresses == command.addresses {
             true => Earlier::Repeat(bound.clone()),
             false => Earlier::Ended(bound.clone()),
@@ -71,9 +71,9 @@ fn is_asked_for(bound: &Allocation, command: &Bind) -> bool {
     }
 }
 
-/// Adds the pod's older sandboxes to `ended`, if they have the same node, network and interface.
-/// Only the newest such sandbox can be running. Returns an error if a newer sandbox already has an
-/// allocation.
+/// Adds the pod's older sandboxes to `ended`, because only a pod's newest sandbox can be running.
+/// This covers only allocations with the same node, network and interface name. Returns an error if
+/// a newer sandbox already has an allocation.
 pub(super) fn of_pod(
     context: &Context,
     command: &Bind,

@@ -57,9 +57,11 @@ impl Work<'_, '_> {
         self.adopted += 1;
     }
 
-    /// Moves a pod's dedicated ENI to the reporting node, because the ENI may have moved there
-    /// since the backup. If the ledger shows no free slot on that node, the ENI's row is deleted
-    /// instead. Berth then leaves the ENI alone while its pod runs.
+    /// Records a pod's dedicated ENI as being on the reporting node, because the ENI may have moved
+    /// there since the backup.
+    ///
+    /// If the ledger shows no free ENI slot on that node, the ENI's row is deleted instead. Berth
+    /// then does not touch the ENI while its pod runs.
     fn follow(&self, live: &Live) -> Option<Change> {
         let ledger = self.context.ledger;
         let node = ledger.node(self.command.node)?;
@@ -114,10 +116,11 @@ impl Work<'_, '_> {
         }
     }
 
-    /// Returns a unique generation for the next reported sandbox. One report covers many sandboxes,
-    /// so they cannot all use its revision. Instead they get numbers from the range that the
-    /// recovery skipped, counting down from the top to stay far from the numbers used before the
-    /// recovery.
+    /// Returns a unique generation for the next reported sandbox.
+    ///
+    /// A generation is normally the command's revision, but one report covers many sandboxes. So
+    /// they get numbers from the range of revisions that the recovery skipped. Counting starts at
+    /// the top of that range, far from the numbers that were used before the recovery.
     pub(super) fn next_generation(&self) -> Generation {
         if self.command.word == Word::Outvoted {
             return Generation(self.context.revision.0);

@@ -16,15 +16,18 @@ pub(super) struct Fit {
     pub(super) vswitch: VSwitchId,
     /// The pod's own claim, if it has exactly the reported addresses.
     pub(super) claim: Option<Arc<Claim>>,
-    /// The conflicting allocations on the same node that must be released. The node's report shows
-    /// that they no longer exist.
+    /// The allocations on the same node that conflict with the sandbox, and must be released. The
+    /// node's report shows that their sandboxes no longer exist.
     pub(super) ended: Vec<Arc<Allocation>>,
 }
 
 impl Fit {
-    /// Returns true if the sandbox can be adopted only after all nodes have reported. A static
-    /// address can move to a new pod while the old sandbox still exists, so another node may report
-    /// a newer pod. For an address on an ENI, the cloud has normally settled that already.
+    /// Returns true if the sandbox cannot be recorded as an allocation until all nodes have
+    /// reported.
+    ///
+    /// A static address can move to a new pod while the old sandbox still exists. So another node
+    /// may report a newer pod with the same address. This normally cannot happen on an ENI, because
+    /// the cloud puts an address on only one ENI.
     pub(super) fn must_wait(&self, live: &Live) -> bool {
         let claim = self.claim.as_ref().map(|claim| &claim.name);
         let is_doubtful = |bind: &ReportedBind| {
@@ -47,8 +50,8 @@ impl Work<'_, '_> {
         if given::families_complete(vswitch, &live.addresses).is_err() {
             return Err(StrayCause::Families);
         }
-        // For a slot or key claim, the name check is enough. The leader verified the other
-        // conditions when it originally assigned the address.
+        // For a claim of a template or with a key, only the claim's name is checked here. The
+        // leader verified the other conditions when it originally assigned the address.
         let claim = ledger
             .claim_with(live.addresses[0])
             .filter(|claim| claim.name.admits(&live.key, &live.pod, ledger.version()))
@@ -96,9 +99,12 @@ impl Work<'_, '_> {
         }
     }
 
-    /// Adds the conflicting allocation `bound` to those that must be released, or returns `cause`
-    /// if that is not safe. It must be on this node, must be missing from the report or replaced by
-    /// `live`, and must not belong to a different claim.
+    /// Marks the allocation `bound`, which conflicts with the reported sandbox `live`, for release.
+    /// Returns `cause` as an error unless all of these are true:
+    /// - The allocation is on the reporting node.
+    /// - The report does not list it, or `live` replaces it.
+    /// - This report has not changed any of its addresses yet.
+    /// - It has no claim, or the same claim as `live`.
     fn end(
         &self,
         fit: &mut Fit,

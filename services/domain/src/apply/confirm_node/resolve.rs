@@ -1,5 +1,8 @@
-//! Resolves strays, which are reported sandboxes that did not fit the restored ledger. Once all
-//! nodes have reported, this repeats step by step the changes that were lost after the backup.
+//! Resolves strays. A stray is a running sandbox that a node reported after a restore, and that
+//! conflicts with the restored ledger.
+//!
+//! Such conflicts come from changes that were made after the backup, and then lost. Once all nodes
+//! have reported, this module makes those changes again, one step at a time.
 
 use super::Work;
 use super::place::Fit;
@@ -13,8 +16,9 @@ use crate::row::{
 };
 use std::sync::Arc;
 
-/// Returns the changes of the next step towards adopting or removing a stray (a reported sandbox
-/// that did not fit the restored ledger). Returns `None` if no step is possible now.
+/// Takes one step towards resolving a stray, which is a reported sandbox that did not fit the
+/// restored ledger. In the end, the stray either becomes a normal allocation or is removed. Returns
+/// the step's changes, or `None` if no step is possible now.
 pub(crate) fn resolve_stray(context: &Context, stray: &Arc<Stray>) -> Option<Vec<Change>> {
     let ledger = context.ledger;
     if ledger.is_superseded(stray) {
@@ -80,8 +84,8 @@ fn is_own(ledger: &Ledger, claim: &Claim, stray: &Stray) -> bool {
     };
     let is_named = match stray.claim() {
         Some(name) => *name == claim.name,
-        // The agent reported no claim, but it is not notified when a claim is created for a running
-        // pod. So the claim may still be this pod's.
+        // The agent reported no claim. The claim may still be this pod's, because an agent is not
+        // notified when a claim is created for a running pod.
         None => claim.name.pod().is_some() || !stray.bind().is_some_and(is_remembered),
     };
     is_named
@@ -89,9 +93,9 @@ fn is_own(ledger: &Ledger, claim: &Claim, stray: &Stray) -> bool {
         && claim.name.admits(&stray.key, &stray.pod, ledger.version())
 }
 
-/// Deletes a restored claim that conflicts with a newer reported sandbox. That sandbox could only
-/// get its addresses after the claim was deleted, moved or transferred. Returns `None` if the claim
-/// is in use or is not outdated.
+/// Deletes a restored claim that conflicts with a newer sandbox from a node's report. The conflict
+/// shows that the claim was deleted, moved or transferred after the backup. Returns `None` if a pod
+/// uses the claim, or if the claim is not older than the sandbox.
 fn end_claim(context: &Context, stray: &Stray, claim: &Arc<Claim>) -> Option<Vec<Change>> {
     let is_held = matches!(claim.state, ClaimState::Held { .. });
     if !is_held || !context.ledger.is_outdated_by(claim.generation, stray) {
@@ -131,7 +135,7 @@ fn restore_claim(context: &Context, stray: &Stray, vswitch: VSwitchId) -> Option
     };
     if let Some(life_cycle) = row.life_cycle.as_mut().map(Arc::make_mut) {
         life_cycle.had_holder = true;
-        // A report contains these default policies when the real one is unknown, so mark them as
+        // If the real policy is unknown, the report contains one of these defaults. So mark them as
         // assumed.
         life_cycle.is_policy_assumed = match name.identity {
             ClaimIdentity::Slot { .. } | ClaimIdentity::IpamClaim(_) => false,
@@ -142,8 +146,8 @@ fn restore_claim(context: &Context, stray: &Stray, vswitch: VSwitchId) -> Option
     Some(disputed.chain([create_claim::made(row)]).collect())
 }
 
-/// Returns the release policy for a re-created claim. Returns `None` for a slot that no existing
-/// claim template allows.
+/// Returns the release policy for a re-created claim. Returns `None` if the claim came from a claim
+/// template, but that template no longer exists or no longer allows the claim.
 fn policy(ledger: &Ledger, name: &ClaimName, vswitch: VSwitchId, stray: &Stray) -> Option<Policy> {
     let reported = stray.bind()?.policy;
     let ClaimIdentity::Slot { number, .. } = name.identity else {
@@ -172,8 +176,8 @@ fn adopt(
         claim: claim.cloned(),
         ended: Vec::new(),
     };
-    // A stray without details has the same generation as the other strays of its report, so give it
-    // a new one.
+    // Before cluster version 7, all sandboxes of one report shared a generation, and had no
+    // `details`. Such a sandbox needs a new generation of its own.
     let generation = stray
         .details
         .as_ref()

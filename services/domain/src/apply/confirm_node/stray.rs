@@ -1,5 +1,5 @@
-//! Records reported sandboxes that do not fit the restored ledger as strays, and keeps their
-//! addresses from being assigned to other pods.
+//! Handles running sandboxes that a node reported after a restore, but that do not fit the restored
+//! ledger. They are recorded as strays, and their addresses are withheld from other pods.
 
 use super::Work;
 use crate::command::Live;
@@ -12,9 +12,11 @@ use std::sync::Arc;
 // === impl Work ===
 
 impl Work<'_, '_> {
-    /// Handles a report that arrives late, because the node was unreachable or an administrator
-    /// confirmed it too early. This only adds sandboxes. It releases nothing, because the ledger
-    /// may have changed since the recovery.
+    /// Handles a report that arrives after the recovery has stopped waiting for the node. The node
+    /// may have been unreachable, or an administrator may have confirmed it too early.
+    ///
+    /// Such a report only adds sandboxes. It releases nothing, because the ledger may have changed
+    /// since the recovery.
     pub(super) fn add_late(&mut self) {
         let (ledger, command) = (self.context.ledger, self.command);
         let is_the_clouds =
@@ -32,9 +34,12 @@ impl Work<'_, '_> {
         }
     }
 
-    /// Handles a sandbox from a node that has seen changes which neither the ledger nor the other
-    /// nodes confirm. The sandbox gets only addresses that the node could have requested with an
-    /// ADD. The audit reports the others.
+    /// Handles a sandbox from a node that claims to have seen changes that the ledger lacks, when
+    /// the other nodes do not confirm that.
+    ///
+    /// Such a node is only partly trusted. Its sandbox is recorded only with addresses that the
+    /// node could also have requested with an ADD. Any other addresses are left for the audit to
+    /// report.
     pub(super) fn add_outvoted(&mut self) {
         let command = self.command;
         let [live] = &command.live[..] else { return };
@@ -63,8 +68,8 @@ impl Work<'_, '_> {
             return;
         }
         match self.place(live) {
-            // Record the sandbox as a stray for now. The steps that resolve strays then re-create
-            // its claim.
+            // The sandbox cannot become an allocation yet, so record it as a stray. `resolve_stray`
+            // later re-creates its claim.
             Ok(fit) if fit.ended.is_empty() && fit.must_wait(live) => {
                 self.keep_from_everybody(live, StrayCause::Undecided);
             }
@@ -100,8 +105,8 @@ impl Work<'_, '_> {
             self.contest(*address);
         }
         match cause {
-            // Count the sandbox as adopted, because it fits and only waits for the last node's
-            // report.
+            // Count the sandbox as adopted. It has no conflict, and is only waiting until all nodes
+            // have reported.
             StrayCause::Undecided => self.adopted += 1,
             _ => self.strays += 1,
         }

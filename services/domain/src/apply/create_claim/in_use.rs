@@ -12,16 +12,19 @@ use crate::row::{Allocation, Change, Claim, ClaimState};
 use crate::version::{AUDIT, LIFE_CYCLE, MACHINES};
 use std::sync::Arc;
 
-/// Returns the running pod's dynamic allocation that a new claim with this name can take over, if
-/// any. The primary address of a shared ENI does not qualify, because it cannot leave that ENI.
+/// Finds the allocation of the running pod that the claim `name` is for, so that a new claim can
+/// take over its dynamic addresses.
+///
+/// Returns `None` if the pod has the primary address of a shared ENI, because that address cannot
+/// leave its ENI.
 pub fn taken_over(ledger: &Ledger, name: &ClaimName) -> Option<Arc<Allocation>> {
     if ledger.version() < MACHINES {
         return None;
     }
     let mut rows = ledger.pod_allocations(&name.cluster, &name.namespace, name.pod()?);
     let own = |row: &Allocation| ClaimName::of_sandbox(&row.key, &row.pod, ledger.version());
-    // If another plugin provides the primary network, the pod's own claim applies to its only Berth
-    // interface, whatever that is called.
+    // If another plugin provides `eth0`, the pod may have a single Berth interface with another
+    // name. A claim that is named after just the pod applies to that interface.
     let is_first = matches!(name.identity, ClaimIdentity::Pod(_)) && rows.len() == 1;
     rows.retain(|row| is_first || own(row) == *name);
     // If two sandboxes match, it is unclear which one the claim is for, so take neither.
@@ -29,9 +32,8 @@ pub fn taken_over(ledger: &Ledger, name: &ClaimName) -> Option<Arc<Allocation>> 
     is_adoptable(ledger, &row, &[]).then_some(row)
 }
 
-/// Returns the imported allocation that has the requested address, if the claim of a virtual
-/// machine or an IPAMClaim can take it over. The lookup is by address, because such a claim has no
-/// pod name.
+/// Finds an imported allocation that a new claim for a virtual machine or an IPAMClaim can take
+/// over. Such a claim has no pod name, so the allocation is found by the requested address.
 fn imported(ledger: &Ledger, command: &CreateClaim) -> Option<Arc<Allocation>> {
     let (row, version) = (
         ledger.holder(*command.addresses.first()?)?,
