@@ -1,6 +1,8 @@
-//! Sends DELs to the servers, as well as the ADDs that the agent served while they were
-//! unreachable. A request is sent either directly, or in order from the outbox, the agent's queue
-//! on disk.
+//! Sends DELs to the servers. Also reports the ADDs that the agent served by itself while the
+//! servers were unreachable.
+//!
+//! A request is either sent at once, or waits its turn in the outbox, which is the agent's queue on
+//! disk.
 
 use std::io;
 use std::time::Duration;
@@ -20,8 +22,9 @@ use crate::session::Session;
 use crate::session::outbox::{OfflineAdd, Pending};
 use crate::session::state::State;
 
-/// The timeout for one attempt to reach the servers, which covers an election of about a second.
-/// After that a DEL is queued, so that the runtime does not have to wait.
+/// The timeout for one attempt to reach the servers. It is long enough for a leader election, which
+/// takes about a second. If a DEL times out, it is queued, so that the runtime does not have to
+/// wait.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The pause between delivery attempts while the servers are unreachable.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -55,9 +58,9 @@ pub async fn run(session: &'static Session, pods: &'static Pods, fences: Option<
             Some(given) => report_offline_add(session, pods, given).await,
             None => {
                 let link_gone = link_gone(&waiting).await;
-                // Wait briefly for the session, which opens a moment after a restart. The servers
-                // trust our report that the interface is gone only within a session. Opening one
-                // also refreshes the agent's list of allocations.
+                // After a restart, wait briefly for the node's session to open. Without a session,
+                // the servers would not trust our report that the pod's interface is gone. Opening
+                // the session also refreshes the agent's list of allocations.
                 session.epoch_by(Instant::now() + PATIENCE).await;
                 let link_gone = link_gone || silence(session, pods, fences, &waiting, !waits).await;
                 tell(session, &waiting, link_gone).await
@@ -110,9 +113,10 @@ pub fn say_refused(waiting: &Pending, refusal: &Refusal) {
     }
 }
 
-/// Returns true if the error is specific to this request, so that a retry cannot succeed. A denial
-/// or a protocol error is final only if the agent has a session. Without one, the servers may just
-/// not accept the agent yet.
+/// Returns true if the error is specific to this request, so that a retry cannot succeed.
+///
+/// A denial or a protocol error is final only if the agent has a session. Without a session, the
+/// cause may be that the servers do not accept this agent yet.
 fn is_final(session: &Session, error: &Error) -> bool {
     let is_heard = session.epoch_now() > 0;
     match error {
@@ -179,8 +183,9 @@ async fn report_offline_add(session: &Session, pods: &Pods, given: &OfflineAdd) 
     told
 }
 
-/// Sends a DEL to the servers. If the DEL is from the current boot, it is sent within the node's
-/// session, so that the servers can trust `link_gone`.
+/// Sends a DEL to the servers. `link_gone` reports that the pod's interface no longer has the
+/// addresses. The servers trust that report only if it comes with the node's session, so a DEL from
+/// the current boot includes the session.
 pub async fn tell(session: &Session, waiting: &Pending, link_gone: bool) -> Delivery {
     let Some(mut release) = waiting.release.clone() else {
         return Delivery::Yes(ReleaseResponse::default());
@@ -234,8 +239,8 @@ async fn link_gone(waiting: &Pending) -> bool {
         .release
         .as_ref()
         .map_or(0, |release| release.invoked_at_ms);
-    // A DEL from an earlier boot can have a timestamp in the future. It then has no age, and we do
-    // not wait.
+    // Timestamps count from the node's boot, so a DEL from an earlier boot can seem to be in the
+    // future. In that case this returns `None`, and we do not wait.
     let age_ms = || boot_time_ms().checked_sub(invoked_at_ms);
     loop {
         match look(waiting).await {
@@ -247,11 +252,11 @@ async fn link_gone(waiting: &Pending) -> bool {
     }
 }
 
-/// Blocks the static addresses of a deleted pod whose interface was not removed, so that they do
-/// not conflict with the next pod that gets them.
+/// Blocks the static addresses of a deleted pod whose interface was not removed. Otherwise the old
+/// interface would conflict with the next pod that gets those addresses.
 ///
-/// Returns true if the addresses are blocked. Otherwise the servers only apply their usual delay
-/// before reusing them. A failure is logged only on the first attempt (`is_first`).
+/// Returns true if the addresses are now blocked. If they are not, the servers wait for their usual
+/// delay before reusing them. A failure is logged only on the first attempt (`is_first`).
 async fn silence(
     session: &Session,
     pods: &'static Pods,

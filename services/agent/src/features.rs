@@ -1,5 +1,8 @@
-//! Lists the agent's features. This one list determines which reconcilers the agent starts, the
-//! order in which their problems are reported, and what the clean-up removes.
+//! Lists the agent's features. Each feature has reconcilers, which are background tasks that keep
+//! one part of the kernel's state correct.
+//!
+//! This one list determines which reconcilers the agent starts, the order in which their problems
+//! are reported, and what the clean-up removes.
 
 pub mod announce;
 pub mod bgp;

@@ -1,6 +1,9 @@
-//! Gets the addresses for an ADD. The agent forwards the request to the leader within the node's
-//! session, and checks that no other host on the network uses the addresses. A static address is
-//! then also fenced and announced.
+//! Gets the addresses for a CNI ADD. The agent forwards the request to the leader of the Berth
+//! servers, within the node's session. It then checks that no other host on the network uses the
+//! addresses.
+//!
+//! A static address needs two more steps. The agent sets up its fence, which blocks the address if
+//! the node's lease on it expires. It also announces the address to the neighbours.
 //!
 //! If the leader is unreachable, a pod without a static address gets one of the node's
 //! pre-allocated addresses: see `offline`.
@@ -28,18 +31,22 @@ use crate::session::Session;
 use crate::session::state::State;
 use crate::session::warm_pool::texts;
 
-/// The maximum age of an ADD that the agent accepts. No runtime waits longer, so the plugin that
-/// sent an older ADD is gone. The servers may also have forgotten a DEL that cancelled it.
+/// The maximum age of an ADD that the agent accepts. No runtime waits longer than this, so nobody
+/// needs the result of an older ADD.
+///
+/// Serving an older ADD would also be unsafe: a DEL may have cancelled it, and the servers may no
+/// longer remember that DEL.
 const AGE_MAX_MS: u64 = 120_000;
-/// How long an ADD waits for queued DELs to reach the servers. The DELs go first because the new
-/// pod may need the static address that one of them releases. A queued DEL itself waits at most two
-/// seconds for its interface to disappear.
+/// How long an ADD waits for queued DELs to reach the servers. The DELs go first, because the new
+/// pod may need a static address that one of them releases. Two seconds is also the longest that a
+/// queued DEL waits for its pod's interface to disappear.
 const EARLIER_DELS_WITHIN: Duration = Duration::from_secs(2);
-/// How long an ADD may take before the agent checks whether the leader is still reachable. An
-/// election takes about a second. A slower ADD is either waiting for the cloud, or has no leader.
+/// How long an ADD may take before the agent checks whether the servers' leader is still reachable.
+/// A leader election takes only about a second. So if an ADD takes longer than this, either the
+/// leader is waiting for the cloud, or there is no leader.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
-/// The time that must be left before the deadline to request another address after a conflict. With
-/// less, the response would arrive too late.
+/// After an address conflict, the agent requests another address only if this much time is left
+/// before the deadline. With less time, the response would arrive too late.
 const CHOICE_WITHIN: Duration = Duration::from_millis(500);
 
 const SUPERSEDED: &str = "this attempt to start the pod is outdated: its static address has since been assigned to a newer instance of the pod; no action is \
@@ -47,13 +54,14 @@ const SUPERSEDED: &str = "this attempt to start the pod is outdated: its static 
 
 const REPORTED_WITHOUT: &str = "the servers began a recovery while this pod got its address; the container runtime will try again";
 
-/// A successful response of the servers to an ADD, with the state in which the request was sent.
+/// The servers' successful response to an ADD, together with two values recorded when the request
+/// was sent.
 struct Granted {
     response: AllocateResponse,
     invoked_at_ms: u64,
-    /// The value of [`Session::reports`] when the request was sent. If it has changed since, the
-    /// agent has reported its pods to a recovering cluster without this allocation, so the ADD must
-    /// fail.
+    /// The value of the counter [`Session::reports`] when the request was sent. The counter grows
+    /// whenever the agent reports its pods to servers that are recovering their data. If that
+    /// happened in the meantime, the report lacks this allocation, so the ADD must fail.
     reports: u64,
 }
 
@@ -114,9 +122,11 @@ pub(super) async fn run(
     finish_add(call, key, request.pod, granted).await
 }
 
-/// Waits until the leader is known to be unreachable. Meanwhile it triggers a session renewal every
-/// two seconds. Only a leader with a quorum can confirm a renewal, so this distinguishes a slow
-/// leader from a missing one.
+/// Waits until the servers' leader is known to be unreachable.
+///
+/// To find that out, it triggers a session renewal every two seconds. Only a leader with a quorum
+/// can confirm a renewal. So a confirmed renewal shows that the leader is just slow to serve the
+/// ADD.
 async fn left_alone(session: &'static Session) {
     let mut state = session.state.subscribe();
     loop {
@@ -146,10 +156,12 @@ async fn forward(call: &Call, mut request: AllocateRequest) -> Result<Granted, B
         let Some(stranger) = somebody_has(call, response).await else {
             return Ok(granted);
         };
-        // If only a node's MAC answered, a switch may merely remember the pod's previous node.
-        // Accept a static address then if it was requested explicitly, or if the servers returned
-        // it a second time. They do that for an address that the claim had before, whereas a new
-        // claim can get a different one.
+        // If the answer came from the MAC of a cluster node, there may be no real conflict: a
+        // switch may just remember the pod's previous node. In that case, accept a static address
+        // if the pod cannot get a different one:
+        // - the caller requested this exact address, or
+        // - the servers returned the same address again. They do that if the address was already
+        //   reserved for this pod, but may choose another for a new reservation.
         let is_repeat = strangers
             .iter()
             .any(|known| known.address == stranger.address);
@@ -173,9 +185,11 @@ async fn forward(call: &Call, mut request: AllocateRequest) -> Result<Granted, B
             return Err(taken(&strangers, is_static));
         }
         strangers.push(stranger);
-        // Give up if the address could not be returned, because the servers would treat the next
-        // request as a repeat and assign it again. Also give up after too many attempts, near the
-        // deadline, or if the caller requested this exact address.
+        // Give up if the address could not be released. The servers would treat the next request as
+        // a repeat, and assign the same address again.
+        //
+        // Also give up after too many attempts, near the deadline, or if the caller requested this
+        // exact address.
         let is_over = !is_back || strangers.len() >= CHOICES_MAX;
         let is_late = Instant::now() + CHOICE_WITHIN > call.deadline;
         if is_over || is_late || is_requested {
@@ -227,8 +241,8 @@ async fn ask(call: &Call, request: &mut AllocateRequest) -> Result<Granted, Box<
     }
 }
 
-/// Builds the refusal for a call that cannot be forwarded, because the agent has no session with
-/// the servers.
+/// Builds the error for a call that cannot be forwarded to the servers because the agent has no
+/// session with them.
 pub(super) fn no_session(session: &Session) -> Box<Refusal> {
     let state = session.state.borrow();
     let trouble = state.trouble().unwrap_or("the agent is still connecting");
@@ -238,9 +252,11 @@ pub(super) fn no_session(session: &Session) -> Box<Refusal> {
     refusal(RefusalCode::Unavailable, message)
 }
 
-/// Completes an ADD that the servers have granted. It records the allocation, and for a static
-/// address also installs the fence and announces the address. Nothing is rolled back on failure,
-/// because the runtime then sends a DEL or retries.
+/// Completes an ADD that the servers have granted, by recording the allocation. A static address is
+/// also announced to the neighbours, and gets a fence: rules that block it if the node's lease
+/// expires.
+///
+/// Nothing is rolled back on failure, because the runtime then sends a DEL or retries.
 async fn finish_add(
     call: Call,
     key: Key,
@@ -288,8 +304,9 @@ async fn finish_add(
     Ok(response)
 }
 
-/// Renews the session, and returns true if that opened the pod's fence before the call's deadline.
-/// An open fence lets the pod send from its static address.
+/// Renews the node's session, which should open the pod's fence. The fence is a set of nftables
+/// rules that block the pod's static address until then. Returns true if the fence opened before
+/// the call's deadline.
 async fn opened(call: &Call, key: &Key) -> bool {
     let (fences, key) = (call.kernel.fences.as_ref(), key.clone());
     // Check on a blocking thread, because the fences' lock is held while nftables rules are being
@@ -298,9 +315,11 @@ async fn opened(call: &Call, key: &Key) -> bool {
     call.session.renewed_by(call.deadline).await && spawn_blocking(is_open).await.unwrap_or(false)
 }
 
-/// Prepares a static address for use. Saves the sandbox's record to disk and, if the address needs
-/// a lease, installs a closed fence that blocks its traffic. Returns true if the caller must then
-/// renew the session to open the fence.
+/// Prepares a static address for use, and saves the sandbox's record to disk.
+///
+/// If the address may be used only under a lease, this also installs a fence: nftables rules that
+/// block its traffic. Returns true in that case. The caller must then renew the node's session,
+/// which opens the fence.
 fn prepare(
     pods: &Pods,
     fences: Option<&Fences>,
@@ -321,8 +340,8 @@ fn prepare(
         return Ok(false);
     };
     if !allocation.is_fenced() {
-        // The sandbox may be reused, as podman does, and its earlier DEL may have left rules that
-        // block the address. Remove those rules.
+        // Some runtimes, such as podman, reuse a sandbox. An earlier DEL may have left rules in it
+        // that block the address, so remove those rules.
         let is_inherited = pods.attachments().is_inherited(sandbox);
         if is_inherited || fences.has_silenced(key, sandbox) {
             let lifted = fences.lift(key, sandbox);
@@ -340,9 +359,9 @@ fn prepare(
             format!("cannot set up fencing for the pod's static address: {reason}; if this persists, re-create the pod, or set the \
                 vSwitch's fencing to manual")
         })?;
-    // Check that the allocation was not ended during the install. The code that ends an allocation
-    // first removes its record and then closes any installed fence. So either that code sees our
-    // fence, or we see the missing record here.
+    // Another task may have ended the allocation while we installed the fence, so check that its
+    // record still exists. That task first removes the record, and then closes any installed fence.
+    // So either it sees our fence, or we see here that the record is missing.
     let known = pods.attachments().get(key).map(|known| known.generation);
     if known != Some(allocation.generation) {
         fences.forget(key);

@@ -24,8 +24,9 @@ use crate::refusal::{of_link, refusal};
 
 /// How often to check whether an ENI that the cloud has attached has appeared in the kernel.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// The wait for a missing ENI stops this long before the deadline. That leaves time to report the
-/// ENI, release the addresses and reply.
+/// If the pod's cloud network interface (ENI) has not appeared, we stop waiting for it this long
+/// before the call's deadline. That leaves time to report the missing ENI, release the addresses
+/// and reply.
 const UNDO_WITHIN: Duration = Duration::from_millis(1_500);
 /// The minimum time to wait for an ENI before reporting it as missing. After a shorter wait, it may
 /// simply not have appeared yet.
@@ -37,8 +38,8 @@ const APPEARS_WITHIN: Duration = Duration::from_secs(2);
 /// - wait for the rules, and create the interface,
 /// - update the announcements and the Service load balancing.
 ///
-/// If another plugin creates the interface, only the addresses are needed, except for a pod on a
-/// trunk ENI's VLAN.
+/// If another plugin creates the interface, we normally stop after getting the addresses. The
+/// exception is a pod that was assigned a VLAN, which only the agent can set up.
 pub(super) async fn run(
     mut call: Call,
     parts: &'static Parts,
@@ -148,8 +149,8 @@ async fn attach(
     };
     if begun.elapsed() >= APPEARS_WITHIN {
         call.kernel.links.miss(&request, mac);
-        // Report the missing ENI with a renewal before replying, so that the runtime's next attempt
-        // gets a different ENI.
+        // Renew the session before replying, because the renewal reports the missing ENI to the
+        // servers. The runtime's next attempt then gets a different ENI.
         call.session
             .renewed_by(call.deadline - UNDO_WITHIN / 2)
             .await;

@@ -33,8 +33,10 @@ pub(super) async fn run(
 }
 
 /// Handles a CHECK for an interface that Berth created, and also verifies the interface's setup in
-/// the kernel. The interface's addresses are compared rather than the allocation's, because it may
-/// use only one of the allocated IP families.
+/// the kernel.
+///
+/// We compare the runtime's list with the addresses configured on the interface, not with all
+/// allocated addresses. The interface may use only one of the allocated IP families.
 async fn of_main_plugin(
     call: Call,
     key: &Key,

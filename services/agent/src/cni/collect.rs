@@ -27,8 +27,9 @@ pub(super) async fn run(
         .await
         .map_err(of_link)?;
     let response = call.client.collect(request).await.map_err(of_error)?;
-    // End the stale allocations locally, which closes their fences. A runtime that has lost its
-    // state may omit a running pod, whose static address can now be given to another pod.
+    // End the stale allocations on this node too, which blocks their static addresses. A runtime
+    // that has lost its state may have left a running pod out of its list. That pod must stop using
+    // its static address, because another pod can now get it.
     call.kernel.end(call.pods, stale).await;
     Ok(response)
 }

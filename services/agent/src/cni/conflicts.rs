@@ -1,8 +1,8 @@
 //! Detects address conflicts, where a host that Berth does not manage already uses the address that
 //! a pod is about to get.
 //!
-//! The agent reports the host to the servers. If the leader is unreachable, it only skips the
-//! address.
+//! The agent reports such a host to the servers. If the servers' leader is unreachable, the agent
+//! just tries another address.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -23,9 +23,9 @@ use crate::kernel::neighbour::{self, Heard, Probe};
 use crate::pods::record::{assigned, is_on_link};
 use crate::refusal::refusal;
 
-/// The maximum number of conflicting addresses that one ADD tries. Each attempt takes a few tens of
-/// milliseconds. The next ADD continues with other addresses, because the conflicts were reported
-/// to the servers.
+/// The maximum number of addresses that one ADD tries if each turns out to be in use by another
+/// host. Each attempt takes a few tens of milliseconds. The conflicts are reported to the servers,
+/// so the next ADD gets different addresses.
 pub(super) const CHOICES_MAX: usize = 16;
 
 /// An address that is already in use on the network, and the host that uses it.
@@ -37,23 +37,25 @@ pub(super) struct Conflict {
     mac: Mac,
     /// Describes the host for messages: a node's name, "this node's router", or else the MAC.
     pub host: String,
-    /// True if only a cluster node's MAC answered. The cause is either a load balancer on that
-    /// node, or a switch that still remembers an earlier pod there.
+    /// True if the only answer came from the MAC of a cluster node, so that the conflict may not be
+    /// real. A load balancer on that node may use the address. Or a switch may still remember an
+    /// earlier pod on that node.
     pub may_be_stale: bool,
 }
 
 /// Probes the network for another host that uses one of the newly allocated addresses. Returns the
 /// conflict, or `None` if there is none or no probe is needed.
 pub(super) async fn somebody_has(call: &Call, response: &AllocateResponse) -> Option<Conflict> {
-    // Skip the probe for a repeated ADD and on cloud networks. Also skip it for the target of a
-    // live migration, where the VM itself would answer.
+    // Skip the probe for a repeated ADD, and on cloud networks. Also skip it if this pod is the
+    // target of a VM's live migration, because the running VM would answer the probe.
     if !response.created || response.standby || !is_on_link(&response.fencing) {
         return None;
     }
     let (dad, cluster, addresses) = (&call.kernel.dad, call.cluster, assigned(response));
     let seems_free = dad.cache.take(&addresses, boot_time_ms()) || dad.wait.is_none();
-    // A subnet with masquerading or announcement settings may be shared with hosts that come and
-    // go. So probe again, even if an earlier probe found the address free.
+    // Hosts outside the cluster may share a subnet that Berth masquerades or announces, and they
+    // can appear at any time. So probe such an address again, even if an earlier probe found it
+    // free.
     let is_shared = outside::has_settings(&cluster.mirror(), &addresses);
     if seems_free && !is_shared {
         return None;
@@ -124,8 +126,9 @@ fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) ->
     ask(&stale).or(Some(first))
 }
 
-/// Describes the node or router that has this address, if any. A probe cannot detect this node
-/// itself, nodes that are powered off, or a router that does proxy ARP.
+/// Describes the node or router that is known to have this address, if any. We need this check
+/// because a probe misses three kinds of host: this node itself, nodes that are powered off, and a
+/// router that does proxy ARP.
 fn known_host(cluster: &Cluster, address: IpAddr) -> Option<String> {
     if routers().is_ok_and(|routers| routers.contains(&address)) {
         return Some("this node's router".into());
@@ -168,9 +171,11 @@ pub(super) async fn give_back(
     .is_ok()
 }
 
-/// Builds the refusal for an ADD that failed because of address conflicts. It names each
-/// conflicting host, and gives advice. For a fixed address the advice is never to give the address
-/// up, because it may be on allowlists.
+/// Builds the error for an ADD that failed because of address conflicts. The message names each
+/// conflicting host, and says what to do.
+///
+/// `is_fixed` is true if the pod must keep this exact address. We then never advise giving the
+/// address up, because it may be on allowlists.
 pub(super) fn taken(strangers: &[Conflict], is_fixed: bool) -> Box<Refusal> {
     let named = strangers.iter();
     let named: Vec<String> = named

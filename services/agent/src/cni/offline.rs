@@ -1,6 +1,8 @@
-//! Serves an ADD while the leader is unreachable. A pod that certainly needs no static address gets
-//! one of the warm addresses that the servers lent to this node in advance. The assignment is
-//! queued on disk, and reported to the servers later, in order with the DELs.
+//! Serves an ADD while the servers' leader is unreachable.
+//!
+//! The servers lend each node some addresses in advance, called warm addresses. A pod gets one of
+//! those if we are certain that it needs no static address. The assignment is queued on disk
+//! together with the DELs, and later reported to the servers in the same order.
 
 use berth_address::parse;
 use berth_proto::v1::{
@@ -20,8 +22,8 @@ use crate::session::warm_pool::{Offer, VSWITCH_ANNOTATION};
 /// Assigns a warm (pre-allocated) address to the pod without the servers, or returns the reason why
 /// that is impossible.
 ///
-/// `offer` holds the addresses that this ADD already suggested to the servers. They are tried
-/// first, because the servers may have allocated them before the response was lost.
+/// `offer` holds the addresses that this ADD already suggested to the servers. We try those first,
+/// because the servers may have allocated them to this pod and only their response was lost.
 pub(super) async fn bind(
     call: &Call,
     key: &Key,
@@ -140,8 +142,9 @@ async fn enqueue(call: &Call, add: Pending) -> Result<(), String> {
     written.await.unwrap_or_else(|panic| Err(panic.to_string()))
 }
 
-/// Returns the forwarded request's outcome after the agent could not serve the ADD itself. If the
-/// leader never responded, the error also gives `why`, the reason that the agent could not.
+/// Adds an explanation to the error of an ADD that neither the servers nor the agent could serve.
+/// `served` is the outcome of the request to the servers, and `why` is the reason that the agent
+/// could not assign an address itself. The error is changed only if the servers were unavailable.
 pub(super) fn refused<T>(served: Result<T, Box<Refusal>>, why: &str) -> Result<T, Box<Refusal>> {
     served.map_err(|said| match said.code() {
         RefusalCode::Unavailable | RefusalCode::Busy | RefusalCode::OutcomeUnknown => {

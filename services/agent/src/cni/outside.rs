@@ -1,5 +1,6 @@
-//! The ADD steps for a vSwitch that is masqueraded or announced to hosts outside the cluster. The
-//! node must have received those settings, and the interface that they name must be usable.
+//! The extra steps of an ADD for a vSwitch (subnet) that is masqueraded, or announced to hosts
+//! outside the cluster. The ADD waits until the node has received the vSwitch's settings. It also
+//! checks that the host interface named in those settings is usable.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -17,11 +18,13 @@ use crate::cluster::mirror::Mirror;
 use crate::pods::record::assigned;
 use crate::refusal::{of_link, refusal};
 
-/// How long an ADD waits for the route stream to catch up with its allocation, which normally takes
-/// a few milliseconds. After that, it uses the vSwitch settings that the node already has.
+/// How long an ADD waits for the route update from the servers that includes its new address. That
+/// normally takes a few milliseconds. After this time, the ADD uses the subnet's settings that the
+/// node already has.
 const CURRENT_WITHIN: Duration = Duration::from_secs(1);
-/// How long an ADD waits if the node has no settings for the vSwitch at all. This is longer,
-/// because the route stream may have to be opened first.
+/// How long an ADD waits if the node has received no settings at all for the pod's vSwitch
+/// (subnet). This wait is long, because the agent may first have to open its stream of route
+/// updates.
 const KNOWN_WITHIN: Duration = Duration::from_secs(10);
 
 /// Waits until the node has received the vSwitch's masquerading and announcement settings, so that
@@ -32,9 +35,9 @@ pub(super) async fn wait_for_settings(call: &Call, response: &AllocateResponse) 
     }
     let addresses = assigned(response);
     let is_current = |mirror: &Mirror| {
-        // The stream may bring no update for this ADD: a pre-allocated address is already on this
-        // node, and a live migration's target is not switched to yet. So check the address's
-        // location instead of waiting for a revision.
+        // Wait for the address's location, not for a new revision, because some ADDs cause no route
+        // update. A pre-allocated address is already placed on this node. The target of a live
+        // migration gets the address only later.
         let is_here = |at: &IpAddr| response.standby || mirror.state.is_local(*at) == Some(true);
         mirror.is_current && has_settings(mirror, &addresses) && addresses.iter().all(is_here)
     };
@@ -45,9 +48,9 @@ pub(super) async fn wait_for_settings(call: &Call, response: &AllocateResponse) 
     }
 }
 
-/// Refuses the pod if hosts outside the cluster would see it under a wrong address, or could not
-/// reach it. That is the case if the vSwitch's settings have not arrived, or its interface is
-/// unusable.
+/// Rejects the pod if hosts outside the cluster could not reach it, or would see a wrong source
+/// address. This happens if the settings of the pod's vSwitch (subnet) have not arrived, or if the
+/// host interface for that vSwitch is unusable.
 pub(super) async fn admit(
     cluster: &'static Cluster,
     response: &AllocateResponse,
@@ -108,8 +111,8 @@ fn check_link(cluster: &Cluster, address: IpAddr) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the name of another node that has an address in the subnet's network. If there is none,
-/// the subnet is assumed to be routed to the nodes' link by the router.
+/// Returns the name of another node that has an address in the subnet's network. If there is no
+/// such node, the caller assumes that a router routes the subnet to the link that all nodes share.
 fn attached_node(state: &ClusterState, subnet: IpNet) -> Option<&str> {
     let mut others = state
         .nodes

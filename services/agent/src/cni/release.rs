@@ -81,8 +81,9 @@ pub(super) async fn end(
     Ok(response)
 }
 
-/// Updates the agent's records after a DEL was sent or queued, and closes the pod's fence. An
-/// allocation from an ADD that started after `invoked_at_ms` is kept.
+/// Updates the agent's records after a DEL was sent or queued, and blocks the pod's static address
+/// by closing its fence. Does nothing if the allocation comes from an ADD that started after the
+/// DEL (`invoked_at_ms`).
 pub(super) fn released(
     session: &Session,
     pods: &Pods,
@@ -93,8 +94,8 @@ pub(super) fn released(
     let Some(freed) = pods.update(|all| all.release(key, invoked_at_ms)) else {
         return;
     };
-    // Mark the addresses as changed, because a list of warm (pre-allocated) addresses that is on
-    // its way from the servers may predate this DEL.
+    // Mark the addresses as recently changed. The servers may already have sent a list of this
+    // node's warm (pre-allocated) addresses that does not reflect this DEL.
     session
         .warm_pool
         .touch(freed.iter().map(ToString::to_string));
@@ -103,9 +104,11 @@ pub(super) fn released(
     spawn_blocking(move || kernel.close_fence(&key));
 }
 
-/// Returns a queue entry with the sandbox and the addresses whose removal the agent must verify.
-/// The entry is empty unless the addresses are static, because only then is another pod waiting to
-/// take them over.
+/// Creates the queue entry for a DEL. If the pod has static addresses, the entry lists them and the
+/// pod's sandbox, so that the agent can verify that they are gone.
+///
+/// Otherwise the entry is empty. Only a static address can have another pod waiting to take it
+/// over.
 fn looked_for(known: Option<Allocation>, said: &str) -> Pending {
     let Some(known) = known.filter(|known| !known.claim.is_empty()) else {
         return Pending::default();

@@ -1,8 +1,8 @@
-//! Picks up the DELs that the CNI plugin left on disk while the agent was not responding, and moves
-//! them to the outbox, the agent's queue for the servers.
+//! Picks up the DELs that the CNI plugin left on disk while the agent was not responding. Moves
+//! them to the outbox, which is the agent's queue of requests for the servers.
 //!
-//! Each DEL is one file with a `ReleaseRequest`. A symlink next to the socket points to their
-//! folder, because the socket is the only path that the plugin knows.
+//! Each DEL is one file that contains a `ReleaseRequest`. The plugin knows no path except that of
+//! the agent's socket, so a symlink next to the socket points to the folder.
 
 use std::fs;
 use std::io;
@@ -85,8 +85,9 @@ impl Spool {
             return Ok(());
         };
         if release.boot_id != self.0.session.identity.boot_id {
-            // Drop a DEL from an earlier boot. Opening the new session already ends all sandboxes
-            // of that boot, and a restarted container may have the same ID.
+            // Drop a DEL from an earlier boot. It is not needed, because the servers end all
+            // sandboxes of that boot when the node opens its new session. It could also do harm,
+            // because a restarted container may have the same ID.
             return Ok(());
         }
         self.0

@@ -1,6 +1,9 @@
-//! Handles STATUS, which reports whether an ADD could be served now (CNI spec 1.1). Without a
-//! leader, the node is ready as long as it has warm (pre-allocated) addresses. An installer that is
-//! about to replace another network plugin gets the stricter checks of [`preflight`].
+//! Handles the CNI command STATUS, which reports whether an ADD could be served now (CNI spec 1.1).
+//! If the servers have no leader, the node is still ready as long as it has warm (pre-allocated)
+//! addresses.
+//!
+//! Berth's installer also calls STATUS before it replaces another network plugin. That call runs
+//! the stricter checks in [`preflight`].
 
 use berth_proto::v1::{Refusal, StatusRequest, StatusResponse};
 use tokio::task::spawn_blocking;
