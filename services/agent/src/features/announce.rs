@@ -1,5 +1,6 @@
 //! Announces this node's pod addresses to hosts outside the cluster. The module `plan` decides what
-//! to announce. The module `link` does so by ARP and ND, and the BGP speaker by BGP.
+//! to announce. The module `link` then announces addresses by ARP and IPv6 neighbour discovery
+//! (ND), and the BGP speaker announces routes.
 
 mod defence;
 mod defender;
@@ -58,7 +59,8 @@ pub struct Announcer {
     reported: Mutex<OutsideReport>,
 }
 
-/// What the node announces as of the last update, and any problems with that.
+/// What the node has announced since the last update, and any problems that occurred in that
+/// update.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Status {
     /// The addresses of running pods that are in announced subnets.
@@ -112,9 +114,9 @@ impl Announcer {
                     || !probe::established_peers(self.parts, &outside.vswitch).is_empty()
             }
             Announce::Link => {
-                // The node must be on the subnet's link. If no node has an address in the subnet's
-                // network, assume that the router routes the subnet to the link that all nodes
-                // share.
+                // The node must be on the subnet's link. It is if it has an address in the subnet's
+                // network. If no node has such an address, assume that a router routes the subnet
+                // to the link that all nodes share.
                 let is_on_link = outside.interface.is_some() || {
                     let state = &cluster.mirror().state;
                     let is_in = |peer: &Peer| is_in_networks(subnet, &peer.networks);
@@ -127,8 +129,8 @@ impl Announcer {
         }
     }
 
-    /// Makes routers prefer other nodes for whole-subnet routes, because this node may be shutting
-    /// down. No route is withdrawn.
+    /// Prepares for a possible shutdown of this node. Tells the BGP routers to prefer other nodes
+    /// for routes that cover a whole subnet. No route is withdrawn.
     pub async fn stop(&self) {
         self.parts.bgp.stop(plan::STALE_SUBNET_MED).await;
     }
@@ -153,8 +155,8 @@ pub(super) fn reconcilers(parts: &'static super::Parts) -> Vec<Reconciler> {
         let is_needed = match &round.cause {
             Cause::Timer | Cause::Cluster => true,
             Cause::Host(changes) if changes.links.is_empty() => false,
-            // Other events matter only while periodic updates are running. A node without announced
-            // subnets reacts only to updates from the servers.
+            // Handle the other events only while periodic updates are running. They are off on a
+            // node that announces no subnet, and only an update from the servers can change that.
             _ => round.interval.is_some(),
         };
         let due_ms = if is_needed {

@@ -66,8 +66,9 @@ impl Bgp {
         });
         let mut config = bgp.config.subscribe();
         let speaker = async move {
-            // Wait for the first configuration. If the speaker started with no peers, it would
-            // delete what the previous run learned about other BGP speakers on this node.
+            // Wait for the first configuration before starting the speaker. The previous run saved
+            // what it learned about other BGP speakers on this node. A speaker that starts with no
+            // peers would delete that information.
             if config.changed().await.is_ok() {
                 berth_bgp::run(config, host).await;
             }
@@ -82,8 +83,10 @@ impl Bgp {
     }
 
     /// Updates the BGP speaker and the exported routing table. `peers` and `subnets` cover the
-    /// whole cluster, and `routes` has all of this node's prefixes with their MEDs. Until the first
-    /// call, the routers and the table keep the previous run's routes.
+    /// whole cluster, and `routes` has all of this node's prefixes with their MEDs.
+    ///
+    /// Until this is first called, the routers and the exported table keep the routes from the
+    /// agent's previous run.
     pub fn set(&self, peers: &[BgpPeer], subnets: &BTreeMap<IpNet, Outside>, routes: Routes) {
         let (mut own, mut unreadable) = (BTreeMap::new(), Vec::new());
         for peer in peers.iter().filter(|peer| peers::selects(peer, &self.node)) {
@@ -139,9 +142,9 @@ pub fn is_established(session: &BgpSession) -> bool {
 }
 
 impl Host for NodeHost {
-    /// Returns the next hops to announce on a session: the addresses of the interface that has the
-    /// session's local address, in both IP families. A session over loopback, to a daemon on this
-    /// node, uses the uplink's addresses.
+    /// Returns the next hops to announce on a BGP session. These are the IPv4 and IPv6 addresses of
+    /// the interface that has the address `local`. If the session runs over loopback to a daemon on
+    /// this node, the uplink's addresses are used instead.
     fn next_hops(&self, local: IpAddr) -> Option<Vec<IpAddr>> {
         if let Ok(uplink) = Uplink::find(&self.settings)
             && (local.is_loopback() || uplink.addresses.contains(&local))

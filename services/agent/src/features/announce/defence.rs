@@ -1,5 +1,6 @@
-//! A state machine for ongoing address conflict detection and defence, as in RFC 5227 §2.4 (c): an
-//! address is defended and never given up. This module does no I/O.
+//! A state machine that detects when another host uses one of our addresses, and defends the
+//! address by announcing it again. As in RFC 5227 §2.4 (c), we never give an address up. This
+//! module does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,16 +15,17 @@ const DEFEND_INTERVAL_MS: u64 = 10_000;
 const FIRST_PROBE_AFTER_MS: u64 = 1_000;
 /// The shortest interval between regular conflict probes of one address.
 const PROBE_EVERY_MS: u64 = 20_000;
-/// The probe interval is at least this long times the number of addresses, so a node with many
-/// addresses probes each one less often.
+/// The minimum probe interval per watched address. For example, a node with 100 addresses probes
+/// each one every 300 seconds. This limits the total rate of probes.
 const PROBE_EVERY_PER_ADDRESS_MS: u64 = 3_000;
 /// How long to wait for an answer to a conflict probe.
 const ANSWERED_WITHIN_MS: u64 = 2_000;
 /// The number of unanswered probes after which a conflicting host counts as gone (PROBE_NUM in RFC
 /// 5227).
 const PROBE_COUNT: u32 = 3;
-/// If several hosts claim an address, the reported one is replaced only after it has been silent
-/// this long. This keeps the reported problem from changing with every frame.
+/// If several hosts claim one of our addresses, we report only one of them. We switch to another
+/// host only after the reported host has been silent this long. Otherwise the reported problem
+/// would change with every frame.
 const NAMED_FOR_MS: u64 = 3 * DEFEND_INTERVAL_MS;
 
 /// Tracks conflicts on the node's announced addresses, and decides when to probe and defend each
@@ -82,8 +84,8 @@ impl Defence {
         }
     }
 
-    /// Sets the time until which the addresses are known to belong to this node. After it, nothing
-    /// is sent and new claims by other hosts are ignored.
+    /// Sets the time until which the addresses are known to belong to this node. After that time,
+    /// we send no probes or announcements, and ignore other hosts that claim the addresses.
     pub fn confirm_until(&mut self, until_ms: u64) {
         self.confirmed_until_ms = until_ms;
     }
@@ -92,15 +94,15 @@ impl Defence {
         now_ms < self.confirmed_until_ms && self.addresses.contains_key(&address)
     }
 
-    /// Returns true if the address was probed recently, so that another host's claim to it may be
-    /// an answer to that probe.
+    /// Returns true if we probed the address recently. A frame in which another host claims the
+    /// address may then be an answer to our probe.
     pub fn has_asked(&self, address: IpAddr, now_ms: u64) -> bool {
         let watch = self.addresses.get(&address);
         watch.is_some_and(|watch| now_ms < watch.answered_by_ms)
     }
 
-    /// Records that a foreign host, neither a node nor an ARP proxy, has claimed the address, and
-    /// schedules a defensive announcement.
+    /// Records that a foreign host has claimed the address, and schedules an announcement to defend
+    /// it. The caller must have checked that the host is not a cluster node or an ARP proxy.
     pub fn hear_claim(&mut self, address: IpAddr, host: Mac, now_ms: u64) {
         let is_held = self.holds(address, now_ms);
         let Some(watch) = self.addresses.get_mut(&address).filter(|_| is_held) else {

@@ -23,8 +23,9 @@ use super::round::EVERY_MS;
 use crate::mutex::Mutex;
 use worker::Worker;
 
-/// How long the node keeps defending its addresses after a round that confirmed them with the
-/// servers. The limit stops an agent that was frozen from defending an address that has moved.
+/// How long the node keeps defending its addresses after it last confirmed with the servers that
+/// they are still here. Without this limit, an agent that was frozen could wake up and defend an
+/// address that has moved.
 const CONFIRMED_FOR_MS: u64 = 2 * EVERY_MS;
 /// The maximum number of address conflicts to report. A node can report only a few problems in
 /// total, and a larger number of conflicts usually has one common cause.
@@ -49,8 +50,9 @@ struct Shared {
 
 struct Watched {
     link: Interface,
-    /// True if the address is announced by ARP or ND, and false if by BGP. The node does not answer
-    /// ARP for a BGP address, so it must not put that address into neighbours' caches.
+    /// True if the address is announced by ARP or ND, and false if it is announced by BGP. The node
+    /// does not answer ARP requests for a BGP address, so it must not send gratuitous ARP for it
+    /// either.
     is_on_link: bool,
 }
 
@@ -67,8 +69,9 @@ impl Defender {
         }
     }
 
-    /// Sets the addresses to watch, from the state that was observed at `seen_ms`. Once this
-    /// returns, no frame is sent for any other address. Blocks the thread.
+    /// Sets the addresses to watch for conflicts. `seen_ms` is the time at which the node's state
+    /// (`observed`) was read. Once this returns, no frame is sent for any other address. Blocks the
+    /// thread.
     pub fn set(
         &self,
         on_link: &BTreeMap<IpAddr, Interface>,

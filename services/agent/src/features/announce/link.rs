@@ -1,6 +1,6 @@
-//! Announces addresses on the node's links. It makes the kernel answer ARP and ND requests for
-//! them, and itself sends gratuitous ARP and unsolicited neighbour advertisements. It deals only
-//! with addresses, not with pods.
+//! Announces addresses on the node's links. It makes the kernel answer ARP and neighbour discovery
+//! (ND) requests for those addresses. It also sends gratuitous ARP and unsolicited neighbour
+//! advertisements. It deals only with addresses, not with pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,8 +16,8 @@ use crate::kernel::neighbour;
 const BURST_EVERY_MS: u64 = 1_100;
 /// The number of announcements in the initial burst for an address.
 const BURST_COUNT: u32 = 6;
-/// The interval of announcements after the initial burst. They update neighbours that missed the
-/// burst because of an outage that the node did not notice.
+/// The interval between announcements after the initial burst. A neighbour may have missed the
+/// burst during an outage that this node did not notice. The later announcements update its cache.
 const REFRESH_EVERY_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
@@ -87,7 +87,8 @@ impl Schedule {
         self.sent = self.sent.saturating_add(1);
         self.due_ms = match self.sent < BURST_COUNT {
             true => now_ms + BURST_EVERY_MS,
-            // Align to a full minute, so that all addresses are refreshed in the same round.
+            // Round up to a full minute, so that all addresses are announced again at the same
+            // time.
             false => (now_ms + 1).next_multiple_of(REFRESH_EVERY_MS),
         };
         true

@@ -11,8 +11,8 @@ use ipnet::IpNet;
 use crate::cluster::mirror::Mirror;
 use crate::pods::record::Allocation;
 
-/// The BGP MED of an address that has never moved. Each move to a new pod lowers the MED by one, so
-/// routers prefer the address's newest location.
+/// The BGP MED (route metric) of an address that has never moved. Routers prefer the route with the
+/// lowest MED. Each move to a new pod lowers the MED by one, so the address's newest location wins.
 const FIRST_HOLDER_MED: u32 = u32::MAX - 1;
 /// The BGP MED of a route to a whole subnet.
 const SUBNET_MED: u32 = 100;
@@ -20,15 +20,16 @@ const SUBNET_MED: u32 = 100;
 /// forward to new pods, so the higher value makes routers prefer other nodes.
 pub const STALE_SUBNET_MED: u32 = 200;
 
-/// The subnets and addresses that this node should announce, according to its latest copy of the
-/// ledger's state.
+/// The subnets and addresses that this node should announce, according to the latest state received
+/// from the servers.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Assigned {
     /// The subnets that are configured to be announced, with their settings.
     pub subnets: BTreeMap<IpNet, Outside>,
     pub addresses: BTreeMap<IpAddr, Holding>,
-    /// The egress addresses that this node currently announces. Each maps to its handover number,
-    /// which grows whenever the address moves.
+    /// The egress addresses (fixed source addresses for outgoing traffic) that this node currently
+    /// announces. Each maps to its handover number, a counter that grows whenever the address
+    /// moves.
     pub egress: BTreeMap<IpAddr, u32>,
     /// The subnets in which this node can forward packets to every pod, including pods on other
     /// nodes.
@@ -52,7 +53,7 @@ pub struct Holding {
 pub struct Observed {
     /// The addresses that the kernel routes to running sandboxes.
     pub routed: BTreeSet<IpAddr>,
-    /// Maps each fenced static address to whether its lease is still valid.
+    /// For each static address that needs a lease, whether that lease is still valid.
     pub leases: BTreeMap<IpAddr, bool>,
     pub networks: Vec<IpNet>,
     /// True if the servers confirmed the last session renewal.
@@ -65,8 +66,8 @@ pub struct Plan {
     /// The addresses to announce by ARP or ND, each mapped to its subnet.
     pub on_link: BTreeMap<IpAddr, IpNet>,
     /// The addresses that may have moved to another node while the servers are unreachable. The
-    /// node still answers requests for them, but sends no gratuitous ARP, which would overwrite
-    /// neighbours' caches.
+    /// node still answers ARP requests for them. But it sends no gratuitous ARP, because that could
+    /// overwrite the new location in neighbours' caches.
     pub passive: BTreeSet<IpAddr>,
     /// The prefixes to announce by BGP, each mapped to its MED.
     pub bgp: BTreeMap<IpNet, u32>,
@@ -86,8 +87,9 @@ impl Assigned {
                 if let Some(&subnet) = subnets.keys().find(|subnet| subnet.contains(&address))
                     && let Some(handover) = handover(mirror, allocation, address)
                 {
-                    // Also check the cluster's state for whether the address is static. The local
-                    // record does not show a claim that was created after the pod started.
+                    // The allocation alone does not tell whether the address is static, because it
+                    // may have been made static after the pod started. So check the cluster's state
+                    // too.
                     let location = mirror.state.location(address);
                     let holding = Holding {
                         subnet,
@@ -110,9 +112,10 @@ impl Assigned {
     }
 }
 
-/// Returns the address's handover number, which grows whenever a static address moves. Returns
-/// `None` if the ledger has taken the address from this node since its allocation, or has not yet
-/// switched it to this node in a live migration.
+/// Returns the address's handover number, a counter that grows whenever a static address moves.
+///
+/// Returns `None` if this node must not announce the address. Either the servers have taken the
+/// address from this node, or a live migration has not moved it here yet.
 fn handover(mirror: &Mirror, allocation: &Allocation, address: IpAddr) -> Option<u32> {
     match mirror.state.is_local(address) {
         Some(true) => Some(
@@ -122,8 +125,9 @@ fn handover(mirror: &Mirror, allocation: &Allocation, address: IpAddr) -> Option
                 .handover
                 .max(allocation.handover),
         ),
-        // The route stream has not caught up with this allocation yet. The new handover number must
-        // be higher than that of the previous location.
+        // Our copy of the cluster's state is older than this allocation, so it still shows the
+        // address's previous location. The new handover number must be higher than the number
+        // there.
         _ if mirror.revision < allocation.generation => {
             let former = mirror.state.location(address).filter(|at| at.is_static);
             let lowest = former.map_or(0, |at| at.handover.saturating_add(1));

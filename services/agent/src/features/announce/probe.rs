@@ -1,6 +1,6 @@
-//! Verifies that routers can reach each announced address, by pinging them from that address. A
-//! ping from the node's own address serves as the control. The module `schedule` decides when to
-//! ping, and `verdict` interprets the results.
+//! Verifies that routers can reach each announced address, by pinging them from that address. For
+//! comparison, we also send a control ping from the node's own address. The module `schedule`
+//! decides when to ping, and `verdict` interprets the results.
 
 mod pinger;
 mod schedule;
@@ -43,8 +43,8 @@ pub fn reconciler(announcer: &'static Announcer, is_on: bool) -> Reconciler {
     let mut prober = None;
     let reconciler = Reconciler::new("probe the announced addresses", move |round| {
         round.interval = Some(TICK);
-        // Do the work only on timer ticks, even after a change, so that writing the probe's
-        // nftables table never delays an ADD.
+        // Do the work only on timer ticks, and not right after a change. A change often means that
+        // an ADD is running, and writing the probe's nftables table could delay it.
         if !matches!(round.cause, Cause::Timer) {
             return Ok(());
         }
@@ -103,8 +103,8 @@ impl Prober {
     }
 }
 
-/// Determines how an address is announced, and which routers to ping for it. Returns `None` if its
-/// vSwitch has just lost its announcement settings.
+/// Determines how an address is announced, and which routers to ping for it. Returns `None` if the
+/// address's subnet has no announcement settings, which happens if they were just removed.
 fn setup(parts: Parts, hops: &mut Hops, address: IpAddr) -> Option<Setup> {
     let subnets = parts.cluster.mirror().state.outside.clone();
     let (&subnet, outside) = subnets

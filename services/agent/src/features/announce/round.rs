@@ -21,11 +21,12 @@ use crate::watch::CURRENT_FOR_MS;
 /// The interval of periodic announcement updates. They are needed because no event signals an
 /// expired lease, or a kernel entry that another program removed.
 pub const EVERY_MS: u64 = 5_000;
-/// How long the first BGP routes are held back after a restart if the servers seem to be down. They
-/// are held back because a router drops every route that is missing from the first set.
+/// After a restart, the agent delays its first BGP routes until it has the current state. A router
+/// drops every route that is missing from that first set. This is the longest delay if the servers
+/// seem to be down.
 const OFFLINE_START_MS: u64 = 5_000;
-/// The maximum time that the first BGP routes are held back after a restart if the servers are
-/// responding.
+/// After a restart, the agent delays its first BGP routes until it has the current state. This is
+/// the longest delay if the servers are responding.
 const SLOW_START_MS: u64 = 30_000;
 
 pub struct Rounds {
@@ -44,8 +45,9 @@ pub struct Rounds {
 struct Input {
     assigned: Assigned,
     peers: Vec<BgpPeer>,
-    /// True once the servers have sent both the cluster's state and the node's allocations since
-    /// the agent started, and the subnets that this node can forward to are known.
+    /// True once the input is complete. That requires that the servers have sent the cluster's
+    /// state and the node's allocations since the agent started. The agent must also know to which
+    /// subnets this node can forward packets.
     is_synced: bool,
 }
 
@@ -104,13 +106,14 @@ impl Rounds {
         (!is_idle).then(|| regular_ms.min(self.link.due_ms().unwrap_or(u64::MAX)))
     }
 
-    /// Collects the input for a round. Returns `None` if the agent has no saved state and the
-    /// servers have not sent it yet, as after losing the state folder. The existing announcements
-    /// are then left unchanged.
+    /// Collects the input for a round of announcements.
+    ///
+    /// Returns `None` if the agent has neither saved state nor state from the servers, for example
+    /// after its state folder was lost. The existing announcements are then left unchanged.
     fn input(&self) -> Option<Input> {
         let Parts { cluster, pods, .. } = self.parts;
-        // Before the first BGP routes are sent, take the routes lock so that no update is half
-        // applied. Otherwise those routes could miss a subnet.
+        // Until the first BGP routes have been sent, take the routes lock, so that we never read a
+        // half-applied update. Otherwise the first routes could lack a subnet.
         let _routes = (!self.has_started_bgp).then(|| cluster.routes());
         // Without an overlay, the subnets to announce are known only after the first connectivity
         // check, which finds those that are behind a router.
@@ -147,14 +150,15 @@ impl Rounds {
                     source,
                 })?;
             } else {
-                // This node cannot fence, so its addresses move as with fencing "manual" and need
-                // no lease. Treat all leases as valid.
+                // This node cannot install the rules that block an address when its lease expires.
+                // Its addresses therefore need no lease, as with the setting fencing "manual".
+                // Treat all leases as valid.
                 observed.leases = observed.routed.iter().map(|at| (*at, true)).collect();
             }
         }
         observed.is_connected = session.right() != Right::None && !self.has_trouble();
-        // The stream is marked as confirmed only after its first update has been applied. Until
-        // then, treat it as confirmed just now.
+        // The stream of route updates gets its confirmation time only after its first update has
+        // been applied. Until then, use the current time.
         let confirmed_ms = streams.routes.confirmed_at_ms().unwrap_or(self.last_ms);
         observed.is_stream_current =
             assigned.is_confirmed && self.last_ms < confirmed_ms + CURRENT_FOR_MS;
@@ -167,8 +171,9 @@ impl Rounds {
             true => OFFLINE_START_MS,
             false => SLOW_START_MS,
         };
-        // Hold the first BGP routes back until all leases are valid too. A lease that expired while
-        // the agent was down becomes valid again with the first renewal.
+        // Also delay the first BGP routes until the leases of all static addresses are valid, so
+        // that none of those addresses is left out. A lease that expired while the agent was down
+        // becomes valid again with the first renewal.
         let is_renewed = observed.is_connected && observed.leases.values().all(|runs| *runs);
         self.has_started_bgp |=
             input.is_synced && is_renewed || self.last_ms >= self.started_ms + limit_ms;
@@ -193,8 +198,8 @@ impl Rounds {
             }
             Err(error) => status.problems.extend([failure(&error)]),
         }
-        // Do not defend egress addresses. Two nodes may announce such an address at the same time,
-        // and must not treat each other as a conflict.
+        // Do not watch egress addresses for conflicts. Two nodes may announce the same egress
+        // address at once, and neither must treat the other as a conflicting host.
         wanted.retain(|address, _| !input.assigned.egress.contains_key(address));
         self.defender
             .set(&wanted, &input.assigned, observed, self.last_ms);

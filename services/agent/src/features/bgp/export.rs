@@ -1,5 +1,5 @@
-//! Writes the node's announced routes to the kernel table that a routing daemon reads, and removes
-//! them from the tables that earlier runs used.
+//! Writes the node's announced routes to a kernel routing table, from which a routing daemon reads
+//! them. Also removes Berth's routes from any other table that an earlier run of the agent used.
 
 use berth_conventions::reason::Reason;
 use berth_datapath::{Error, Problem, route_export, speakers};

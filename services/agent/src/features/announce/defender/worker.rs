@@ -22,11 +22,11 @@ use crate::mutex::Mutex;
 
 /// The pause after each batch of frames, which limits the CPU time that a flood can consume.
 const REST: Duration = Duration::from_millis(20);
-/// How long to wait for an unknown host to answer for a node's address, which would show that it is
-/// a node.
+/// To test whether an unknown host is a cluster node, we send it requests for the nodes' addresses.
+/// This is how long we wait for its answer.
 const NODE_ANSWERS_WITHIN: Duration = Duration::from_millis(100);
-/// How long to wait for an unknown host to answer for a node's address if it may be an ARP proxy.
-/// Proxies may delay their answers.
+/// How long to wait when we test whether an unknown host is a cluster node, if that host may also
+/// be an ARP proxy. The wait is longer in that case, because proxies may delay their answers.
 const PROXY_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 /// How long a host's classification as node, proxy or foreign host is cached.
 const VERDICT_GOOD_FOR_MS: u64 = 60_000;
@@ -159,9 +159,9 @@ impl Worker {
         if mirror.is_node(Mac(heard.host)) {
             return false;
         }
-        // If all nodes' MACs are known, the sender of an ARP probe must be foreign, because proxies
-        // do not probe. Skip the slow test, since a probing client may wait only briefly for our
-        // answer.
+        // Proxies do not send ARP probes. So if we know the MACs of all nodes, the sender of this
+        // probe must be a foreign host. Skip the slow test, because that host may wait only briefly
+        // for our answer.
         if heard.is_probe && mirror.has_all_macs() {
             return true;
         }

@@ -44,8 +44,9 @@ impl Pinger {
             }
             self.pending.push((attempt, pings));
         }
-        // Send the control pings from the node's own address last. A rate limit that drops a pod's
-        // ping then drops the control too, and is not mistaken for a routing failure.
+        // Send the control pings, which come from the node's own address, last. If a router's rate
+        // limit drops a pod's ping, it then drops the control ping too. So we do not mistake the
+        // rate limit for a routing failure.
         for (hop, sent) in &mut controls {
             *sent = self.ping(hop.own, hop, 1);
         }

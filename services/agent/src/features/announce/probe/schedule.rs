@@ -11,25 +11,27 @@ use super::verdict::{Setup, verdict};
 
 /// The maximum number of addresses that are probed in one tick.
 pub const BATCH_MAX: usize = 8;
-/// The pause before an address is probed again when its result is stable and not a failure.
+/// The pause before an address is probed again, if its last probes gave a stable result other than
+/// a failure.
 const SETTLED_PAUSE_MS: u64 = 9_000;
 /// The pause before probing again after a confirmed failure, or after a router has just stopped
 /// answering.
 const RETRY_PAUSE_MS: u64 = 2_000;
-/// The number of missed pings, with no answer in between, that is needed to report a failure.
-/// Random loss almost never causes this many.
+/// The number of pings in a row that must go unanswered before we report a failure. Random packet
+/// loss almost never causes this many.
 const MISSES_MIN: u32 = 10;
-/// How long pings must keep missing before a failure is reported, which gives routes time to
+/// How long pings must go unanswered before we report a failure. This gives routes time to
 /// converge.
 const CONVERGED_AFTER_MS: u64 = 15_000;
-/// The number of consecutive attempts in which even the control ping fails, after which the address
-/// counts as unverifiable.
+/// The number of attempts in a row after which we give up verifying an address, if the router does
+/// not even answer pings from the node's own address.
 const SILENCES_MIN: u32 = 8;
-/// After a router has answered no ping for this long, it no longer counts as rate-limited, and so
-/// stops slowing down the other probes.
+/// How long a router may stay silent before we conclude that it does not answer pings at all. Until
+/// then, we assume that it is rate-limiting, and slow down all probes.
 const SILENT_AFTER_MS: u64 = 30_000;
-/// How long an answered ping outweighs later lost ones. The limit is needed because on a node with
-/// many addresses, the retries that confirm a failure can take long.
+/// How long an address still counts as reachable after its last answered ping, if later pings are
+/// lost. Normally retries confirm a failure sooner. But on a node with many addresses those retries
+/// can take long, so we need this limit.
 const ANSWER_COUNTS_FOR_MS: u64 = 120_000;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -101,9 +103,11 @@ impl Schedule {
         }
     }
 
-    /// Returns the addresses to probe now, the most overdue first. Up to half of the batch is
-    /// reserved for the addresses that began missing pings earliest, so that a node with many
-    /// addresses confirms a failure as quickly as one with few.
+    /// Returns the addresses to probe now.
+    ///
+    /// Up to half of the batch goes to addresses with a suspected failure, starting with the oldest
+    /// suspicion. That way a node with many addresses confirms a failure as quickly as a node with
+    /// few. The rest of the batch goes to the most overdue addresses.
     pub fn due(&self, now_ms: u64) -> Vec<IpAddr> {
         if now_ms < self.rests_until_ms {
             return Vec::new();
@@ -131,8 +135,9 @@ impl Schedule {
         let unsure = tracked.filter(|one| {
             one.suspected_ms().is_some() || one.histories.values().any(History::is_newly_silent)
         });
-        // While the result is uncertain, alternate between one and two copies. Otherwise a router
-        // that drops every second ping could always drop the pod's ping, or always the control.
+        // While the result is uncertain, alternate between sending one and two copies of the pod's
+        // ping. Otherwise a router that drops every second packet could always drop the pod's ping,
+        // or always drop the control ping from the node.
         let copies = 1 + unsure.map_or(0, |one| one.attempts % 2);
         Attempt {
             address,
@@ -168,9 +173,11 @@ impl Schedule {
         }
     }
 
-    /// Adjusts the batch size. If a router that answered recently is now silent, pauses and
-    /// restarts with a batch of one. The router may have a rate limit that a large batch exhausts
-    /// before the control ping.
+    /// Adjusts the number of addresses that are pinged per tick.
+    ///
+    /// If a router that answered recently is now silent, it may be rate-limiting. A large batch can
+    /// use up that limit before the last ping, the control ping, arrives. So we pause, and then
+    /// restart with a batch of one.
     fn pace(&mut self, all: &[(Attempt, Vec<Outcome>)], now_ms: u64) {
         self.extra_places = (self.extra_places + 1).min(BATCH_MAX - 1);
         self.heard_ms
@@ -203,8 +210,9 @@ impl Tracked {
         for (target, outcome) in attempt.setup.targets.iter().zip(outcomes) {
             let mut history = before.remove(&target.hop).unwrap_or_default();
             history.record(*outcome, now_ms);
-            // Without any missed ping, use the latest outcome immediately. A silent router only
-            // yields "not verified", which needs no confirmation.
+            // If no ping has been missed, use the latest outcome without waiting for more attempts.
+            // Only a failure needs confirmation, and a silent router just gives the result "not
+            // verified".
             settled.push(
                 history
                     .settled
@@ -222,8 +230,8 @@ impl Tracked {
         self.histories.values().any(|one| one.misses > 0)
     }
 
-    /// Returns the time of the earliest missed ping that has not yet been confirmed as a failure,
-    /// or `None` if there is no such ping.
+    /// Returns the time at which a suspected failure began: pings have been missed, but not yet
+    /// enough to confirm the failure. Returns `None` if no failure is suspected.
     fn suspected_ms(&self) -> Option<u64> {
         let open = self
             .histories

@@ -70,8 +70,9 @@ pub fn verdict(address: IpAddr, setup: &Setup, settled: &[Option<Outcome>]) -> A
         outcome.is_none() && target.is_next_hop && setup.must_answer(target)
     });
     match (failed, answered.filter(|_| open.is_none())) {
-        // A failure of a BGP peer that is not the next hop is only noted, because a route reflector
-        // or collector need not forward packets.
+        // A BGP peer did not answer, but another router did. Mention the peer, but count the
+        // address as reached. The peer is not the next hop, so it may be a route reflector or
+        // collector that forwards no packets.
         (Some((peer, outcome)), Some((router, _))) if !peer.is_next_hop => {
             result(REACHED, router, setup.cause(peer, outcome))
         }
@@ -88,8 +89,9 @@ pub fn verdict(address: IpAddr, setup: &Setup, settled: &[Option<Outcome>]) -> A
 }
 
 impl Setup {
-    /// Returns true if, in any correctly configured network, this router answers the pod whenever
-    /// it answers the node. Only then does a missing answer indicate a failure.
+    /// Returns true if a missing answer from this router indicates a failure. That is the case if,
+    /// in any correctly configured network, a router that answers the node would also answer the
+    /// pod.
     fn must_answer(&self, target: &Target) -> bool {
         let is_on_link =
             matches!(&self.announced, Announced::OnLink(Some(link)) if *link == target.hop.link);
@@ -97,8 +99,8 @@ impl Setup {
         // router.
         let is_link_local =
             matches!(target.hop.router, IpAddr::V6(at) if at.is_unicast_link_local());
-        // If the pod is masqueraded, its own connections need no route back to it, so a router that
-        // is not a BGP peer need not have one.
+        // A masqueraded pod's connections use the node's address, so a router needs no route to the
+        // pod. In that case only a BGP peer is expected to have one.
         is_on_link || !is_link_local && (target.is_peer || !self.is_masqueraded)
     }
 
