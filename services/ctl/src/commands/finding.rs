@@ -28,7 +28,7 @@ pub enum Command {
     /// List the findings with their IDs, errors first
     #[command(after_help = "Example:\n  berthctl finding list --filter severity=error")]
     List,
-    /// Accept one finding for a while
+    /// Accept one finding for a limited time, so that it does not fail `check` or `status`
     #[command(visible_alias = "ack", after_help = EXAMPLES)]
     Acknowledge(Acknowledge),
     /// End an acknowledgement early
@@ -52,7 +52,7 @@ pub struct Acknowledge {
     /// Why the finding is acceptable, up to 256 bytes; recorded in the history
     #[arg(long, value_name = "TEXT")]
     reason: String,
-    /// When the acknowledgement ends, within a year
+    /// When the acknowledgement ends; at most a year from now
     #[arg(long, value_name = "TIME", value_parser = end, group = "end")]
     until: Option<Moment>,
     /// How long the acknowledgement lasts from now, such as 2d

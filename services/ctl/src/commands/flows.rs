@@ -26,35 +26,36 @@ A line sums up one caller's attempts to connect to one port, and its open connec
 One of a line's ends must match all names and addresses that you give; a node's address also finds the calls made under it.
 Pods have the names of that moment, and a call of a Service shows its backend. What the answer lacks goes to stderr.";
 
-/// List who called whom, on which port, how often, and with which verdict
+/// List recorded connections: source, destination, port, count, and whether they were allowed
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Flows {
-    /// Short for --ip or --pod
+    /// An address or a pod; short for --ip or --pod
     #[arg(value_name = "ADDRESS_OR_POD", value_parser = not_empty)]
     subject: Option<String>,
-    /// Only calls from or to this address, CIDR or range; several may be separated by commas
+    /// Only connections from or to this address, CIDR or range; several may be separated by commas
     #[arg(long, visible_aliases = ["address", "cidr"], value_name = "ADDRESSES", value_parser = not_empty)]
     ip: Option<String>,
-    /// Only calls from or to this namespace's pods
+    /// Only connections from or to this namespace's pods
     #[arg(short, long, value_name = "NAME", value_parser = not_empty)]
     namespace: Option<String>,
-    /// Only calls from or to these pods, as NAME or NAMESPACE/NAME; * stands for any text
+    /// Only connections from or to these pods, as NAME or NAMESPACE/NAME; * stands for any text
     #[arg(long, value_name = "PATTERN", value_parser = not_empty)]
     pod: Option<String>,
-    /// Only calls from or to this workload's pods, as NAME or NAMESPACE/NAME
+    /// Only connections from or to this workload's pods, as NAME or NAMESPACE/NAME
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
     workload: Option<String>,
-    /// Only what this node has recorded
+    /// Only connections that this node has recorded
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
     node: Option<String>,
-    /// Only calls to this port
+    /// Only connections to this port
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// Only calls that NetworkPolicies denied, or would deny in an audit
+    /// Only connections that NetworkPolicies denied, or that they would deny if they were enforced
+    /// instead of audited
     #[arg(long)]
     denied: bool,
-    /// Whether each line sums up the calls of a pod or of a whole workload
+    /// Whether each line sums up the connections of a pod or of a whole workload
     #[arg(long, value_enum, ignore_case = true, default_value_t = Grouping::Pod)]
     by: Grouping,
     /// The start of the period [default: an hour before its end]
@@ -63,16 +64,16 @@ pub struct Flows {
     /// The end of the period, which is not included [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     until: Option<Moment>,
-    /// List the time of each node's oldest record instead
+    /// Instead of listing connections, show how far back each node's records go
     #[arg(long, conflicts_with_all = ["subject", "ip", "namespace", "pod", "workload", "port", "denied", "by", "since", "until"])]
     retention: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Grouping {
-    /// The calls between two pods or addresses
+    /// Sum up the connections between two pods or addresses
     Pod,
-    /// The calls of all pods of a workload
+    /// Sum up the connections of all pods of a workload
     Workload,
 }
 
@@ -153,8 +154,8 @@ impl Flows {
             workload: self.workload.unwrap_or_default(),
             node: self.node.unwrap_or_default(),
             port: self.port.unwrap_or(0).into(),
-            // For `--retention`, request only denied connections. Every response includes the
-            // retention times, and this one is the smallest.
+            // With `--retention`, we need only the retention times, which every response includes.
+            // Asking for denied connections only keeps the response small.
             denied: self.denied || self.retention,
             by_workload: self.by == Grouping::Workload,
         })

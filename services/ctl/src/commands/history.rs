@@ -53,7 +53,8 @@ pub struct History {
     /// Only events up to this time; the last line shows the state at that time
     #[arg(long, value_name = "TIME", value_parser = time::parse_past, conflicts_with = "until")]
     at: Option<Moment>,
-    /// Only events from this time on, after a list of who already held an address then
+    /// Only events from this time on. The output starts with a list of who already held an address
+    /// at that time
     #[arg(long, alias = "from", value_name = "TIME", value_parser = time::parse)]
     since: Option<Moment>,
     /// Only events up to this time
@@ -65,7 +66,7 @@ pub struct History {
     /// Show all matching events, printing them as they are read
     #[arg(long, conflicts_with = "limit")]
     all: bool,
-    /// Only events with all these words in their reason, command, caller or names
+    /// Only events that contain all these words in their reason, command, caller or object names
     #[arg(long, value_name = "TEXT")]
     words: Option<String>,
     /// Only changes made by this caller: admin/ada, ada, or a role such as operator
@@ -95,15 +96,16 @@ impl History {
             return export::export(pages).await;
         }
         let mut events = pages.newest(if self.all { 1 } else { self.limit }).await?;
-        // Add hints that explain an empty result. Skip them if `--follow` is used with a start time
-        // in the future, which is a valid request.
+        // If the result is empty, add hints that explain why. With `--follow`, skip the hints if
+        // the start time is in the future, because an empty result is expected then.
         if !self.follow || pages.period.mistake().is_none() {
             hints::add(&pages, &mut events).await;
         }
         let mut limit = self.limit as usize;
         if self.all {
-            // With `--all --follow`, discard the events fetched so far. `follow` reads all events
-            // itself from the oldest, and reports which ones the server has pruned.
+            // With `--all --follow`, discard the events fetched so far. `follow` will read all
+            // events again, starting with the oldest. It also tells the user if the server has
+            // already deleted old events.
             let kept_since_wall_ms = events.answer.kept_since_wall_ms;
             events.answer = v1::ListHistoryResponse {
                 kept_since_wall_ms,
@@ -163,8 +165,8 @@ impl History {
         })
     }
 
-    /// Prints a hint if `pod` was refused an address. Users who look for such a pod try the history
-    /// first, but refusals are not recorded there.
+    /// Prints a hint if `pod` was refused an address. Users often search the history for such a
+    /// pod, but the history does not record refusals.
     async fn note_refusals(&self, session: &Session, pod: &str) {
         let Ok(pod) = pod.parse::<PodName>() else {
             return;

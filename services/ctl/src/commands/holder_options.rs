@@ -10,7 +10,7 @@ use berthctl_common::error::Error;
 
 #[derive(Clone, Debug, Args)]
 pub struct Holders {
-    /// Short for --ip or --pod
+    /// An address or a pod; short for --ip or --pod
     #[arg(value_name = "ADDRESS_OR_POD", value_parser = not_empty)]
     subject: Option<String>,
     /// Only this address, CIDR or range; several may be separated by commas
@@ -35,7 +35,7 @@ pub struct Holders {
     /// Only this vSwitch
     #[arg(long, alias = "subnet", value_name = "NAME", value_parser = not_empty)]
     vswitch: Option<String>,
-    /// Only this Kubernetes cluster, if this Berth serves several
+    /// Only this Kubernetes cluster, if this Berth installation serves several
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
     cluster: Option<String>,
 }

@@ -1,5 +1,5 @@
-//! Implements `berthctl holdings`, which lists which pod, claim or reservation held each address,
-//! and from when to when.
+//! Implements `berthctl holdings`, which lists the pod, claim or reservation that held each
+//! address, with the start and end of that period.
 
 pub mod pages;
 
@@ -33,7 +33,7 @@ Examples:
 A holding is one address with one pod, claim or reservation. You get every holding that overlaps the period and matches all options,
 oldest first. Names match in any letter case; in them * stands for any text, and ? for one character.";
 
-/// List who held which address from when to when
+/// List which pod, claim or reservation held each address, and for which period
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Holdings {
@@ -45,7 +45,7 @@ pub struct Holdings {
     /// The end of the period [default: now]
     #[arg(long, alias = "to", value_name = "TIME", value_parser = time::parse)]
     until: Option<Moment>,
-    /// One moment in place of a period
+    /// A single point in time, instead of --since and --until
     #[arg(long, value_name = "TIME", value_parser = time::parse_past, conflicts_with_all = ["since", "until"])]
     at: Option<Moment>,
     #[command(flatten)]

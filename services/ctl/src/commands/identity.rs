@@ -14,14 +14,14 @@ use berthctl_common::session::{PAGE_SIZE, Session};
 /// The subcommands of `berthctl identity`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Revoke all certificates with a name, including future ones, or a single certificate. Open
-    /// connections are closed
+    /// Revoke a single certificate, or all certificates with a given name, including future ones.
+    /// Open connections are closed
     #[command(
         after_help = "Examples:\n  berthctl identity revoke admin/bob --reason 'has left'\n  berthctl identity revoke node/worker-1 --serial 5F3A09"
     )]
     Revoke(Target),
-    /// Undo the revocation of a name (including a removed node's certificates), or of one serial
-    /// number
+    /// Undo the revocation of a name or of one serial number. This also restores the certificates
+    /// of a removed node
     #[command(after_help = "Example:\n  berthctl identity restore admin/bob")]
     Restore(Target),
     /// List what is revoked, and which certificate each node uses

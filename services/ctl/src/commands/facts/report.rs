@@ -40,8 +40,8 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 /// The maximum number of input lines that are buffered before they are sent.
 const LINES_AHEAD: usize = 256;
 
-/// Report nodes, pods and workloads from standard input, one JSON object per line; they are sent
-/// again if the leader changes
+/// Report nodes, pods and workloads from standard input, one JSON object per line; the report is
+/// sent again if the leader changes
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Report {
@@ -96,8 +96,8 @@ impl Report {
     ) -> Result<bool, Error> {
         let mut taken = 0;
         while !(input.ended && taken == input.read) {
-            // Wait once for all lines read so far. Lines that arrive in the meantime are covered by
-            // the next wait.
+            // Wait for a single acknowledgement that covers all lines read so far. Lines that
+            // arrive in the meantime are covered by the next wait.
             let waited_for = input.read;
             let mut settled = pin!(standing.settled(GIVE_UP_AFTER));
             loop {

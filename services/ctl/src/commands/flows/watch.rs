@@ -13,20 +13,23 @@ use berthctl_common::session::Session;
 
 /// The pause between two queries for new connections.
 const PAUSE: Duration = Duration::from_secs(2);
-/// The time within which the agents save a period's connections after the period ends. Queries lag
-/// by this much, because an earlier query would make the agents write additional records.
+/// How long the agents may take to save a connection's record. The queries of `--watch` stay this
+/// far behind the present. A query about a more recent time would force the agents to write
+/// additional records.
 const SAVED_WITHIN: Duration = Duration::from_secs(7);
 
-/// The connections and the gaps in recording that the previous period contained, without their
-/// counts and times. They are used to avoid printing the same thing again.
+/// Remembers what `--watch` found in the previous period, so that it does not print the same thing
+/// again. It holds that period's connections and its gaps in the recording, without their counts
+/// and times.
 #[derive(Default)]
 struct Shown {
     flows: HashSet<v1::Flow>,
     gaps: HashSet<(String, Vec<String>)>,
 }
 
-/// Prints the response `first`, and then keeps printing the new connections after `first_until_ms`.
-/// Returns when the request's end time is reached or stdout is closed.
+/// Prints the response `first`, which covers the time up to `first_until_ms`. Then keeps polling
+/// for later connections and prints them. Returns when the request's end time is reached or stdout
+/// is closed.
 pub(super) async fn follow(
     session: &Session,
     mut request: v1::ListFlowsRequest,
@@ -78,8 +81,9 @@ pub(super) async fn follow(
 }
 
 impl Shown {
-    /// Removes the entries from `answer` that the previous period already showed: connections that
-    /// are merely still open, and gaps in recording that merely continue.
+    /// Removes the entries from `answer` that were already shown for the previous period. These are
+    /// connections that are still open but have no new attempts, and gaps in the recording that
+    /// have not ended yet.
     fn keep_new(&mut self, answer: &mut Flows) {
         let before = std::mem::take(self);
         answer.items.retain(|flow| {

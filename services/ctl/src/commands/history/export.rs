@@ -14,8 +14,8 @@ use berthctl_common::output::view::event::{BOOKKEEPING, Events};
 /// The number of events to buffer before printing starts. A result up to this size is printed at
 /// once, so that its columns are aligned.
 const HELD_EVENTS: usize = 1_000;
-/// The number of events at which a warning about memory use is printed, if sorting or paging
-/// requires keeping all events in memory.
+/// If `--sort-by` or the pager is used, all events must be kept in memory. We warn about memory use
+/// once there are this many.
 const MANY_EVENTS: usize = 100_000;
 
 pub(super) async fn export(mut pages: Pages<'_>) -> Result<Box<dyn Document>, Error> {

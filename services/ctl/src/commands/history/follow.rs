@@ -1,5 +1,5 @@
-//! Implements `berthctl history --follow`. It polls for pages instead of opening a stream, so that
-//! it keeps its filters and its position when the leader changes.
+//! Implements `berthctl history --follow`. It polls for new pages instead of opening a gRPC stream.
+//! That way, the command keeps its filters and its position in the history when the leader changes.
 
 use std::time::Duration;
 

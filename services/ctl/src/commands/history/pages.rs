@@ -13,8 +13,8 @@ use berthctl_common::session::{PAGE_SIZE, Session};
 pub(super) struct Pages<'a> {
     pub session: &'a Session,
     pub request: v1::ListHistoryRequest,
-    /// All names and addresses that the user asked for, including the one that was chosen as the
-    /// request's subject.
+    /// All names and addresses that the user asked for. This includes the one in `request.subject`,
+    /// which selects the server's index.
     pub holders: v1::HolderFilter,
     /// The time period as the user specified it. The period in `request` may be narrower, because
     /// of filters on the time.
@@ -57,9 +57,11 @@ impl Pages<'_> {
         }
     }
 
-    /// Fetches the next page in chronological order, and returns it with a flag that is true if
-    /// more events are already available. It also tracks the last revision, because servers of
-    /// release 0.1.0 return no page tokens.
+    /// Fetches the next page in chronological order. Also returns a flag that is true if more
+    /// events are already available.
+    ///
+    /// Besides the page token, we record the last revision that we have read. Servers of release
+    /// 0.1.0 return no page tokens, so that revision is the only way to continue.
     pub async fn next(&mut self) -> Result<(Events, bool), Error> {
         let page = self.fetch().await?;
         let before = self.request.after_revision;

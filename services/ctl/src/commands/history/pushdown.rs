@@ -24,15 +24,16 @@ const CONDITIONS_MAX: usize = 16;
 /// The maximum length of a condition that the server accepts.
 const CONDITION_BYTES_MAX: usize = 512;
 
-/// Returns true if a non-negated filter applies to one of `columns`. Events that the user
-/// explicitly filters for must not be hidden as internal bookkeeping.
+/// Returns true if the user has a filter on one of `columns`, not counting negated filters such as
+/// `!=`. The caller then shows internal bookkeeping events, because the user may be searching for
+/// them.
 pub(super) fn asks_for(filters: &[Filter], columns: &[&str]) -> bool {
     let mut positive = filters.iter().filter(|one| !one.operator.starts_with('!'));
     positive.any(|one| columns.iter().any(|column| one.is_on(column)))
 }
 
-/// Narrows `request` using `filters`. Only adds conditions that every event which passes the
-/// filters also meets, so that no match is lost.
+/// Adds conditions to `request` so that the server skips events that `filters` would reject. A
+/// condition may be looser than its filter, but is never stricter, so no matching event is lost.
 pub(super) fn narrow(request: &mut v1::ListHistoryRequest, filters: &[Filter]) {
     let conditions = filters.iter().filter_map(condition);
     let conditions = conditions.filter(|one| one.len() <= CONDITION_BYTES_MAX);
@@ -48,14 +49,15 @@ pub(super) fn narrow(request: &mut v1::ListHistoryRequest, filters: &[Filter]) {
 fn condition(filter: &Filter) -> Option<String> {
     let field = FIELDS.into_iter().find(|field| filter.is_on(field))?;
     let value = &filter.value;
-    // The `=` filter also matches an address inside a range, and treats "yes" and "true" as equal.
-    // Such values cannot be passed to the server as text.
+    // berthctl's `=` filter is more than a text comparison. It also matches an address inside a
+    // range, and treats "yes" and "true" as equal. The server only compares text, so we cannot pass
+    // it such values.
     let is_text =
         parse::ranges(value).is_err() && !["yes", "no", "true", "false"].contains(&value.as_str());
     let operator = match filter.operator {
         "~" | "=~" => "~",
-        // Use a substring match for `=`, because it also matches a pod name that is given without
-        // its namespace.
+        // Send `=` to the server as a substring match. berthctl's `=` also matches a pod name
+        // without its namespace, which an exact match would miss.
         "=" | "==" if is_text => "~",
         "!=" if !value.contains(',') => "!=",
         "!~" => "!~",

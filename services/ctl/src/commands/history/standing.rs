@@ -1,5 +1,5 @@
-//! Finds the pods and claims that already held an address at the start of a history query's period.
-//! The events within the period do not show them.
+//! Finds the pods and claims that already held an address when a history query's period began. They
+//! got their addresses earlier, so the period's events do not show them.
 
 use std::time::{Duration, Instant};
 
@@ -19,15 +19,17 @@ use berthctl_common::output::view::moment;
 use berthctl_common::session::Session;
 use berthctl_common::time::Moment;
 
-/// The time limit for finding who held addresses at the start of the period. The search can be slow
-/// even for a short period, because finding holders that have left since requires scanning all
-/// events up to the present.
+/// The time limit for finding out who held addresses at the start of the period.
+///
+/// The search can be slow even if the period is short. Some holders have released their addresses
+/// since then, and the server can only find those by scanning all events up to the present.
 const SEARCH_TIME: Duration = Duration::from_secs(5);
 
 /// A search for the pods and claims that held an address at the start of a history query's period.
 pub(super) struct Standing<'a> {
     session: &'a Session,
-    /// The server's paged list of holders, or `None` if the output should not include any.
+    /// The paged query that lists the holders, or `None` if the output should not include any
+    /// holders.
     pages: Option<holdings::Pages<'a>>,
     start: Moment,
     /// True if the user specified the start time. Otherwise the start is the beginning of the
@@ -39,8 +41,8 @@ pub(super) struct Standing<'a> {
 }
 
 impl<'a> Standing<'a> {
-    /// Prepares the search for the holders to show before `events`, which are the first events of
-    /// the query `asked`.
+    /// Prepares the search for the holders at the start of the period. `asked` is the history
+    /// query. `events` are its first results, and the holders will be shown before them.
     pub fn before(asked: &Pages<'a>, events: &Events) -> Self {
         let Pages {
             session,
@@ -59,8 +61,8 @@ impl<'a> Standing<'a> {
             left_out: Vec::new(),
         };
         let has_start = standing.is_asked || start.0 > 0 && !events.answer.more;
-        // Skip the search if the query filters by caller or by words, or prints only revisions,
-        // because a holder's record has none of these.
+        // Skip the search if the user gave `--by`, `--words` or `-o name`. Those options need an
+        // event's caller, text or revision, and a holder's record has none of these.
         let is_about_events =
             !request.by.is_empty() || !request.words.is_empty() || session.format() == Format::Name;
         if !has_start || is_about_events || period.mistake().is_some() {
@@ -185,8 +187,11 @@ impl<'a> Standing<'a> {
     }
 }
 
-/// Returns true if a filter rejects a value that every row for an initial holder has. The search
-/// for those holders can then be skipped.
+/// Returns true if `filters` would hide every holder, so that the search for holders can be
+/// skipped.
+///
+/// Each holder is shown as a synthetic event, and some columns have the same value in all of these
+/// events. If a filter rejects one of those values, no holder can pass.
 fn hides_all(filters: &[Filter], start: Moment) -> bool {
     let time = moment(start.0);
     let shared = [

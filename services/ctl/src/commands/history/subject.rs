@@ -1,5 +1,8 @@
-//! Chooses the server-side index that answers a history query. Older servers only support one exact
-//! subject (such as an address or a pod) plus a namespace, so that form is used where possible.
+//! Chooses the server-side index that answers a history query.
+//!
+//! The request's `subject` selects the index. It is one exact name, such as an address or a pod.
+//! Older servers understand only a subject and a namespace, so we express the query that way if we
+//! can.
 
 use std::mem::take;
 use std::net::IpAddr;
@@ -10,8 +13,8 @@ use berth_proto::v1::list_history_request::Subject;
 use crate::commands::allocation::pod::PodName;
 use crate::commands::claim;
 
-/// Builds the request for the events that match `holders` and `eni`. If a claim becomes the
-/// request's subject, its name in `holders` is expanded to the full name.
+/// Builds the history request for the events that match `holders` and `eni`. If the request looks
+/// up a claim by name, this also changes `holders.claim` to the claim's full name.
 pub(super) fn request(
     holders: &mut v1::HolderFilter,
     eni: Option<String>,
@@ -25,8 +28,9 @@ pub(super) fn request(
     if let Some(Subject::Claim(name)) = &subject {
         holders.claim.clone_from(name);
     }
-    // Use the vSwitch as the subject only if no other option was given. Its index contains only
-    // changes to its settings, which would match no other option.
+    // Look the events up by vSwitch only if the user gave no other option. The vSwitch index
+    // contains only changes to the vSwitch's settings. Those would never match another option, such
+    // as `--pod`.
     let only_vswitch = v1::HolderFilter {
         vswitch: holders.vswitch.clone(),
         ..Default::default()
@@ -42,8 +46,9 @@ pub(super) fn request(
     }
 }
 
-/// Removes the most selective field that a server index can look up from `rest`, and returns it as
-/// the subject. Pod and claim names must be exact, because their indexes are case-sensitive.
+/// Chooses the filter that the server should look up in an index, and removes it from `rest`. We
+/// prefer the most selective one: an address, then a pod, a claim or a node. Pod and claim names
+/// qualify only if they are exact, because their indexes are case-sensitive.
 fn take_subject(rest: &mut v1::HolderFilter) -> Option<Subject> {
     if rest.address.parse::<IpAddr>().is_ok() {
         return Some(Subject::Address(take(&mut rest.address)));
@@ -65,8 +70,9 @@ fn is_literal(name: &str) -> bool {
     !name.is_empty() && !name.contains(['*', '?'])
 }
 
-/// Returns true if `name` can be looked up in a case-sensitive index. It must have no wildcards,
-/// and no uppercase letters except in a claim's key, since Kubernetes names are lowercase.
+/// Returns true if `name` can be looked up in a case-sensitive index. It must have no wildcards. It
+/// must also be lowercase, as Kubernetes names are. The exception is a claim's key after `=`, which
+/// may contain uppercase letters.
 fn is_exact(name: &str) -> bool {
     let before_key = name.split('=').next().unwrap_or(name);
     is_literal(name) && !before_key.contains(char::is_uppercase)

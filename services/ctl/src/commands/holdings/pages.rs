@@ -23,8 +23,9 @@ pub fn sort(holdings: &mut [v1::Holding]) {
     });
 }
 
-/// Converts an address with a prefix length, such as "10.0.3.7/24", to the plain address, as
-/// `whohas` does. Any other text is returned unchanged for the server to validate.
+/// Converts an address with a prefix length, such as "10.0.3.7/24", to the plain address
+/// "10.0.3.7". `berthctl whohas` does the same. Any other text is returned unchanged, and the
+/// server validates it.
 pub fn plain_address(text: String) -> String {
     // Keep a CIDR that denotes several addresses. This matters for a /31 or /127, whose first
     // address would otherwise be parsed as a single host.

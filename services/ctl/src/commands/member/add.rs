@@ -9,7 +9,7 @@ use berthctl_common::output::Document;
 use berthctl_common::output::view::member::Joining;
 use berthctl_common::session::Session;
 
-/// Check that a new server can be added, and print the command to start on its machine
+/// Check that a new server can be added, and print the command that starts it on its machine
 ///
 /// This changes nothing. A new server joins by itself when it first starts, so the cluster needs no
 /// preparation, and nothing is left behind if it never starts.

@@ -9,8 +9,8 @@ use berthctl_common::output::Document;
 use berthctl_common::output::view::member::Changed;
 use berthctl_common::session::Session;
 
-/// Make a learner that has caught up a voter. Servers started without --learner are promoted
-/// automatically
+/// Turn a learner into a voter, once it has caught up. Servers started without --learner are
+/// promoted automatically
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berthctl member promote standby-1 --reason 'berth-2 is slow'")]
 pub struct Promote {
