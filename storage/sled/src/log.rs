@@ -1,10 +1,12 @@
-//! The raft log, stored in sled. The entries of each written batch form a chunk, keyed by their
-//! first index. The entries' content is not interpreted.
+//! The raft log, stored in sled. The entries of each written batch are stored together as a chunk,
+//! keyed by their first index. The entries' content is not interpreted.
 //!
-//! The database holds log chunks, snapshot chunks, and a head record with the hard state, the
-//! membership, the snapshot's metadata and the log's bounds. A plain append is one atomic value,
-//! which also carries the head fields that changed. Any other write is a sled batch. Everything is
-//! in one tree, because batches are only atomic within a tree.
+//! The database holds log chunks, snapshot chunks, and a head record. The head record contains the
+//! hard state, the membership, the snapshot's metadata and the log's bounds.
+//!
+//! A plain append writes a single sled value, which also includes the head's changed fields. Any
+//! other write is a sled batch. Everything is in one sled tree, because batches are only atomic
+//! within a tree.
 
 mod chunk;
 mod head;
@@ -29,9 +31,9 @@ use uuid::Uuid;
 /// The most obsolete keys that one write removes. They are removed gradually, because removing ten
 /// thousand keys at once stalled the log for 150 ms.
 const REMOVALS_PER_WRITE: usize = 16;
-/// The minimum number of obsolete keys that a synced write removes. It removes one more per KiB of
-/// entries written. At that rate, the keys made obsolete by one snapshot are gone before the next
-/// snapshot.
+/// Each synced write also removes some obsolete keys: this many, plus one per KiB of entries
+/// written. At that rate, the keys that a snapshot makes obsolete are gone before the next snapshot
+/// is taken.
 const REMOVALS_MIN: usize = 2;
 
 /// The log counts as under load if more than this many bytes of entries were appended between two
@@ -53,8 +55,8 @@ pub struct SledLog {
     /// Obsolete keys that wait to be removed from the database. The keys in each inner `Vec` are
     /// removed atomically.
     garbage: VecDeque<Vec<IVec>>,
-    /// True if many obsolete keys were still waiting when the current snapshot was installed. They
-    /// are then removed at the maximum rate.
+    /// True if removing obsolete keys has fallen behind, meaning that many were still queued when
+    /// the current snapshot was installed. Each write then removes the maximum number.
     is_garbage_old: bool,
     /// The size of the installed snapshot in bytes.
     snapshot_bytes: usize,
@@ -143,9 +145,9 @@ impl SledLog {
         Ok(())
     }
 
-    /// Writes the batch as a single sled value, which is cheaper than a sled batch. This works if
-    /// it only appends one chunk of entries, or only changes the hard state. Otherwise returns
-    /// false without writing.
+    /// Tries to write the batch as a single sled value, which is cheaper than a sled batch. That is
+    /// possible if the batch only appends one chunk of entries, or only changes the hard state.
+    /// Otherwise returns false without writing.
     fn write_alone(&mut self, head: &Head, batch: &Batch) -> Result<bool, Error> {
         let is_more =
             batch.snapshot.is_some() || batch.membership.is_some() || batch.compact_to.is_some();
@@ -198,9 +200,11 @@ impl SledLog {
         Ok(())
     }
 
-    /// Removes about `count` obsolete keys. The caller must commit afterwards. A removal makes sled
-    /// move neighbouring records that were already acknowledged, and sled may reuse their old
-    /// location before the new one is synced.
+    /// Removes about `count` obsolete keys. The caller must commit afterwards, or a crash could
+    /// lose acknowledged records.
+    ///
+    /// The reason is that a removal makes sled move the neighbouring records. sled may then reuse
+    /// their old location before the new one is synced.
     fn remove_garbage(&mut self, count: usize) -> Result<(), Error> {
         let mut removed = 0;
         while removed < count
@@ -213,8 +217,9 @@ impl SledLog {
         Ok(())
     }
 
-    /// Queues the chunks that a newly installed snapshot has made obsolete for removal: those of
-    /// the previous snapshot, and of older snapshots that were never installed.
+    /// Called after a snapshot has been installed. Queues the chunks of obsolete snapshots for
+    /// removal. These are the previously installed snapshot, and any older snapshots that were
+    /// never installed.
     fn settle_snapshot(&mut self, before: &Head) {
         let Some(installed) = &self.head.snapshot else {
             return;

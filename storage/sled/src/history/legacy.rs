@@ -1,8 +1,9 @@
-//! Support for the history of release 0.1.0, which is a sled database.
+//! Support for the event history of release 0.1.0, which is stored in a sled database.
 //!
-//! At startup, any records that only this database has are copied into the current history files.
-//! After that, each commit is also written to the database, so that a rollback to release 0.1.0
-//! remains possible. This ends with [`HistoryWriter::remove_legacy`].
+//! At startup, records that exist only in that database are copied into the current history files.
+//! After that, each commit is also written to the old database, so that a rollback to release 0.1.0
+//! remains possible. [`HistoryWriter::remove_legacy`] deletes the old database once no rollback is
+//! needed.
 
 mod format;
 #[cfg(test)]
@@ -17,9 +18,11 @@ use format::{LegacyHead, Segment};
 use std::path::Path;
 use uuid::Uuid;
 
-/// The most unindexed segments that are added to the old-format history, which is 1 GiB of records.
-/// A limit is needed because no retention runs on that database, and release 0.1.0 reads all these
-/// segments when it starts.
+/// The most segments (runs of records) that we append to the history of release 0.1.0. That many
+/// segments hold 1 GiB of records.
+///
+/// There are two reasons for a limit. We never delete old records from that database. We also do
+/// not index the new segments, so after a rollback, release 0.1.0 must read them all at startup.
 const SEGMENTS_MAX: usize = 16_384;
 /// How many records are copied per commit when converting the old-format history. That many records
 /// take a few MiB.
@@ -30,8 +33,8 @@ const COMMIT_RECORDS: usize = 16_384;
 pub(super) struct Legacy {
     database: Database,
     head: LegacyHead,
-    /// The records of the last, unfinished segment. Each commit rewrites that segment until it is
-    /// full.
+    /// The records of the last segment (a run of records that are stored together), if it is not
+    /// full yet. Each commit rewrites that segment until it is full.
     open: Vec<Record>,
     open_bytes: usize,
 }
@@ -119,9 +122,9 @@ impl Legacy {
         Ok(segments)
     }
 
-    /// Copies the records that `writer` does not have yet from the old-format history. Each
-    /// intermediate commit leaves a valid history, so a copy that is interrupted by a crash resumes
-    /// where it stopped.
+    /// Copies records from the old-format history to `writer`, skipping those that `writer` already
+    /// has. The copy is committed in steps, and each commit leaves a valid history. After a crash,
+    /// copying therefore resumes where it stopped.
     fn copy_to(&self, writer: &mut HistoryWriter) -> Result<(), Error> {
         let head = &self.head.common;
         let segments = self.segments()?;
@@ -147,8 +150,9 @@ impl Legacy {
         writer.store()
     }
 
-    /// Copies any gaps and skipped revision ranges that directly follow the newest revision in
-    /// `writer`.
+    /// Copies the revision ranges that have no records, if they directly follow the newest revision
+    /// in `writer`. These are gaps, whose records are missing on this replica, and ranges of
+    /// revision numbers that were never used.
     fn copy_holes(&self, writer: &mut HistoryWriter) {
         let (from, to) = (&self.head.common, &mut writer.head);
         loop {
@@ -173,9 +177,11 @@ impl Legacy {
         }
     }
 
-    /// Brings the old-format history up to date by durably appending the newer records from
-    /// `reader`. Stops at the first missing revision; after a rollback, release 0.1.0 would fetch
-    /// the rest itself.
+    /// Brings the old-format history up to date, by appending the newer records from `reader` and
+    /// committing them.
+    ///
+    /// Stops at the first revision that `reader` lacks. After a rollback, release 0.1.0 would fetch
+    /// the remaining records itself.
     pub(super) fn follow(&mut self, reader: &HistoryReader) -> Result<(), Error> {
         while self.head.unindexed.len() < SEGMENTS_MAX {
             let next = self.head.common.through.revision + 1;

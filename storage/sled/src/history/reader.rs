@@ -9,7 +9,8 @@ use crate::Error;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// How many blocks a query selects each time it locks the state that it shares with the writer.
+/// The most blocks that a query picks to read at a time. It holds the lock that it shares with the
+/// writer only while it picks them.
 const BLOCKS_PER_LOOK: usize = 64;
 
 /// Reads the history's committed records. It is cheap to clone. A query blocks its own thread while
@@ -26,8 +27,8 @@ impl HistoryReader {
         Self { shared }
     }
 
-    /// Returns the history's size on disk as retention estimates it: the size of the blocks, plus
-    /// an allowance for the index.
+    /// Estimates the history's size on disk, as the size of the blocks plus an allowance for the
+    /// index. The same estimate is used when old records are deleted to limit the size.
     pub fn size_bytes(&self) -> u64 {
         let state = self.shared.state();
         let blocks = state.blocks.values();
@@ -40,8 +41,8 @@ impl HistoryReader {
         self.shared.state().head.through
     }
 
-    /// Returns the oldest revision that retention has not deleted, or 1 if nothing was deleted.
-    /// Later revisions may still be missing; see [`HistoryReader::gaps`].
+    /// Returns the oldest revision that is still kept, or 1 if no old records have been deleted
+    /// yet. Some later revisions may be missing too; see [`HistoryReader::gaps`].
     pub fn floor(&self) -> u64 {
         self.shared.state().head.floor
     }
@@ -67,8 +68,9 @@ impl HistoryReader {
         let hash = hash(key);
         let (mut found, indexes) = self.candidates(hash, query);
         let mut collector = Collector::new(query);
-        // Visit the volumes in the query's order. Before searching a volume's index, read the
-        // candidate blocks that come before that volume, and stop if they already fill the page.
+        // Search the volumes (data files) one at a time, in the query's order. Before searching the
+        // next volume's index, read the blocks found so far that come before that volume. If they
+        // fill the page, the remaining indexes need not be searched.
         for index in indexes.iter().map(Some).chain([None]) {
             let later = index.map(|index| found.split_off(&query.rank_of(index)));
             let due = std::mem::replace(&mut found, later.unwrap_or_default());
@@ -144,8 +146,9 @@ impl HistoryReader {
     /// Returns the revisions at which the clock went backwards, meaning that a record's time is
     /// earlier than the previous record's.
     ///
-    /// Reads only the first block, the last block, and neighbouring blocks whose time ranges
-    /// overlap. A step back that lies entirely inside any other block is missed.
+    /// To be fast, this reads only the first block, the last block, and neighbouring blocks whose
+    /// time ranges overlap. If the clock went backwards within any other block, that is not
+    /// detected.
     ///
     /// # Errors
     /// Returns `Damaged` if the history is corrupt, or an IO error.
@@ -174,8 +177,8 @@ impl HistoryReader {
         Ok(steps)
     }
 
-    /// Returns the last revision of the newest block in which no record has the index key `key`.
-    /// Returns 0 if every block has the key.
+    /// Finds the newest block in which no record has the index key `key`, and returns that block's
+    /// last revision. Returns 0 if every block has the key.
     ///
     /// # Errors
     /// Returns `Damaged` if the history is corrupt, or an IO error.
@@ -199,12 +202,15 @@ impl HistoryReader {
         Ok(lacking.map_or(0, |(_, block)| block.last))
     }
 
-    /// Returns two places to look for a key hash, both in the query's order: the sort keys (see
-    /// `rank`) of the newest volume's blocks that may contain it, and the indexes of the full
-    /// volumes within the query's bounds.
+    /// Returns the places where a query must look for a key hash. There are two lists, both in the
+    /// query's order:
+    /// - The blocks of the newest volume (data file) that may contain the key. Each is given as a
+    ///   sort key; see `rank`.
+    /// - The indexes of the older, full volumes that overlap the query's bounds.
     fn candidates(&self, hash: u64, query: &Query) -> (BTreeSet<u64>, Vec<Arc<Index>>) {
-        // Read the newest volume's postings and the list of indexes under one lock, because the
-        // newest volume may become full and indexed at any moment.
+        // Hold one lock while reading both the newest volume's index entries and the list of full
+        // volumes. The newest volume may become full at any moment, and its entries then move into
+        // an index file.
         let state = self.shared.state();
         // The newest volume's index entries are unsorted and must be scanned linearly. Skip that
         // scan if the query ends before this volume.
@@ -337,8 +343,9 @@ impl Query {
         }
     }
 
-    /// Returns the sort key of the first revision that the query would reach in this volume.
-    /// Volumes can overlap, because records that fill a gap are appended to the newest volume.
+    /// Returns the sort key of the first revision that the query would reach in this volume (data
+    /// file). The revision ranges of volumes can overlap, because older records that were fetched
+    /// from another replica are appended to the newest volume.
     fn rank_of(&self, index: &Index) -> u64 {
         self.rank(index.revisions.0)
             .min(self.rank(index.revisions.1))

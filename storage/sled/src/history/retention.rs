@@ -4,8 +4,8 @@ use super::HistoryWriter;
 use super::block::Block;
 use crate::Error;
 
-/// Used to estimate the history's size on disk: the index adds about one twelfth to the size of the
-/// blocks.
+/// The history's index takes about one twelfth as much disk space as its blocks. This divisor is
+/// used to estimate the total size.
 pub(super) const INDEX_PARTS: u64 = 12;
 
 impl HistoryWriter {
@@ -18,11 +18,14 @@ impl HistoryWriter {
         self.guarded(|writer| writer.raise_floor(revision))
     }
 
-    /// Returns the oldest revision that retention should keep, for [`HistoryWriter::drop_before`].
+    /// Returns the oldest revision that should be kept. Pass the result to
+    /// [`HistoryWriter::drop_before`] to delete the older records. Two rules select blocks for
+    /// deletion:
+    /// - The oldest blocks go until the history fits into `bytes_max`.
+    /// - Blocks whose records are all older than `wall_ms` go, but at most `by_age` of them.
     ///
-    /// The oldest blocks are dropped until the history fits into `bytes_max`. Up to `by_age` blocks
-    /// are dropped for being entirely older than `wall_ms`. The newest block is always kept, and
-    /// nothing is dropped while the history has a gap.
+    /// The newest block is always kept. Nothing is deleted while the history has a gap, that is,
+    /// records still to be fetched from another replica.
     pub fn floor_of(&self, wall_ms: u64, by_age: usize, bytes_max: u64) -> u64 {
         let state = self.shared.state();
         if !state.head.gaps.is_empty() {

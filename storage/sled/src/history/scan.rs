@@ -143,15 +143,17 @@ struct IndexScan<'a> {
 
 impl IndexScan<'_> {
     fn begin(&mut self) {
-        // Build a lookup table on the low bits of the searched hashes. It filters index entries
-        // quickly, which keeps the lock that the writer needs held only briefly.
+        // Build a lookup table, indexed by the low bits of the hashes that we search for. It lets
+        // us filter the index entries quickly. That matters because we hold a lock while filtering,
+        // which blocks the writer.
         let mut sieve = vec![false; (self.hashes.len() * 16).next_power_of_two().max(4_096)];
         let mask = sieve.len() - 1;
         for (hash, _) in &self.hashes {
             sieve[*hash as usize & mask] = true;
         }
-        // Read the newest volume's postings and the list of indexes under one lock, because the
-        // newest volume may become full and indexed at any moment.
+        // Hold one lock while reading both the newest volume's index entries and the list of full
+        // volumes. The newest volume may become full at any moment, and its entries then move into
+        // an index file.
         let state = self.reader.shared.state();
         let newest: Vec<_> = state
             .postings

@@ -1,5 +1,5 @@
-//! Reads a history once, in whichever format it has, without converting it. A recovery uses this
-//! for its source directory, whose disk may be full.
+//! Reads a history in whichever format it has, without converting it. A disaster recovery reads the
+//! old data directory this way, because that directory's disk may be too full for a conversion.
 
 use super::head::Head;
 use super::legacy::Legacy;
@@ -47,7 +47,7 @@ impl HistorySource {
         self.head.through
     }
 
-    /// Returns the oldest revision that retention has not deleted.
+    /// Returns the oldest revision that is still kept. Older records have been deleted.
     pub fn floor(&self) -> u64 {
         self.head.floor
     }

@@ -19,7 +19,8 @@ const CACHE_BLOCKS: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct HistoryState {
     pub(super) head: Head,
-    /// All blocks that still contain retained records, keyed by their first revision.
+    /// All blocks that contain records that have not been deleted. The key is the block's first
+    /// revision.
     pub(super) blocks: BTreeMap<u64, Block>,
     /// The indexes of the full volumes (the older data files, which no longer grow).
     pub(super) indexes: Vec<Arc<Index>>,
@@ -73,11 +74,11 @@ impl Shared {
         Ok(records)
     }
 
-    /// Runs `read`, which reads data that ends at revision `last`. If it fails because retention
-    /// has deleted that data in the meantime, returns an empty result.
+    /// Runs `read`, which reads data that ends at revision `last`. That data may be deleted for its
+    /// age while we read it. If `read` fails for that reason, returns an empty result.
     ///
-    /// Only a `Damaged` error stops the store. Other errors, such as running out of file
-    /// descriptors, just fail this query.
+    /// A `Damaged` error makes all later operations on the history fail. Other errors, such as
+    /// running out of file descriptors, only fail this query.
     pub(super) fn read_kept<T: Default>(
         &self,
         last: u64,
@@ -116,9 +117,10 @@ impl HistoryState {
         (block.last >= revision).then_some(block)
     }
 
-    /// Returns a revision after which all records are later than `wall_ms`. This is only an upper
-    /// bound: for full volumes it checks the volume's time range, because a long history has too
-    /// many blocks to check each.
+    /// Returns a revision such that all records after it have a time later than `wall_ms`.
+    ///
+    /// The result may be higher than necessary. A long history has too many blocks to check each
+    /// one, so only the overall time range of each full volume (data file) is checked.
     pub(super) fn last_revision_by(&self, wall_ms: u64) -> u64 {
         let full = self.indexes.iter();
         let in_full = full
@@ -132,7 +134,8 @@ impl HistoryState {
         in_full.chain(in_newest).max().unwrap_or(0)
     }
 
-    /// Makes a commit visible to readers, and forgets the blocks that retention has dropped.
+    /// Makes a commit visible to readers, and forgets the blocks whose records have all been
+    /// deleted.
     pub(super) fn publish(&mut self, head: &Head, volume: &mut Volume) {
         self.head.clone_from(head);
         self.postings.append(&mut volume.postings);

@@ -1,4 +1,5 @@
-//! Writes the history's newest volume, which is the only file that commits append to.
+//! Writes the history's newest volume. A volume is one of the history's numbered data files, and
+//! commits only ever append to the newest one.
 
 use super::Record;
 use super::block::{BLOCK_BYTES, Block, Decoder, KIND_FIRST, KIND_MORE, Previous};
@@ -27,13 +28,15 @@ pub(super) struct Volume {
     /// How many bytes of `plain` have already been compressed into frames.
     framed_bytes: usize,
     previous: Previous,
-    /// The chain hash of the last record added since the previous commit, if there is one.
+    /// The history's running hash as of the last record that was added. It is `None` if no record
+    /// was added since the previous commit.
     chain: Option<[u8; 32]>,
 }
 
 impl Volume {
-    /// Creates the file of a new volume, durable on return. The file starts with a copy of the head
-    /// frame (the history's metadata), so that the newest volume always contains one.
+    /// Creates the file for a new volume. The file is durable on return. It starts with a copy of
+    /// the history's metadata (the head frame), so that startup always finds the metadata in the
+    /// newest volume.
     pub(super) fn create(files: &Files, number: u64, head: &Head) -> Result<Self, Error> {
         let (start, mut bytes) = (Position::start_of(number), Vec::new());
         files.put(&mut bytes, start, KIND_HEAD, &head.encode(None));

@@ -12,13 +12,16 @@ use rustix::io::Errno;
 use std::any::Any;
 use std::sync::Arc;
 
-/// The file size at which a new volume is started, even if the current one has few blocks. A limit
-/// is needed because startup reads the whole newest volume, and commits without records make it
-/// grow too.
+/// The history starts a new data file (volume) when the current one reaches this size, even if it
+/// has few blocks. Commits without records also make the file grow. The size must be limited
+/// because startup reads the whole newest file.
 const VOLUME_BYTES_MAX: u64 = 32 << 20;
 
-/// Appends records to a history. There is one writer per history, and after any error all later
-/// calls fail. Methods that are durable on return also commit the records appended before.
+/// Appends records to a history. There is one writer per history. After any error, all later calls
+/// fail.
+///
+/// Some methods are documented as durable on return. They also commit any records that were
+/// appended earlier.
 #[derive(Debug)]
 pub struct HistoryWriter {
     pub(super) shared: Arc<Shared>,
@@ -28,7 +31,8 @@ pub struct HistoryWriter {
     pub(super) legacy: Option<Legacy>,
     witness: Witness,
     options: DatabaseOptions,
-    /// The raft index and chain hash of each record that was appended but is not committed yet.
+    /// The raft index and the running hash of each record that was appended but is not committed
+    /// yet.
     buffer: Vec<(u64, [u8; 32])>,
     _lock: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -70,12 +74,14 @@ impl HistoryWriter {
         self.buffer.len()
     }
 
-    /// Appends records, which must be in revision order. After a restart, replaying the raft log
-    /// produces records that are already stored. Those are only compared with the stored ones.
+    /// Appends records, which must be in revision order.
+    ///
+    /// After a restart, replaying the raft log produces records that are already stored. Such
+    /// records are not stored again. Their running hash is only compared with the stored one.
     ///
     /// # Errors
-    /// Returns `Damaged` if a repeated record has a different chain hash. Returns `Misuse` if a
-    /// revision is skipped, a key is too long, or the raft index decreases.
+    /// Returns `Damaged` if that hash differs. Returns `Misuse` if a revision is skipped, a key is
+    /// too long, or the raft index decreases.
     pub fn append(&mut self, records: Vec<Record>) -> Result<(), Error> {
         self.guarded(|writer| {
             records
@@ -84,9 +90,11 @@ impl HistoryWriter {
         })
     }
 
-    /// Declares that all records of the raft entries up to `index` have been appended, including
-    /// entries that produced none. Without this call, [`Through::index`] stays one below the last
-    /// record's index, because that entry might produce more records.
+    /// Declares that the history is complete up to raft index `index`, including the entries that
+    /// produced no records.
+    ///
+    /// The writer cannot know this by itself, because one raft entry may produce several records.
+    /// Without this call, [`Through::index`] stays one below the raft index of the last record.
     pub fn reach(&mut self, index: u64) {
         self.head.through.index = self.head.through.index.max(index);
     }
@@ -146,9 +154,9 @@ impl HistoryWriter {
         }
     }
 
-    /// Returns the stored chain hash of a revision. Returns `None` if retention has deleted the
-    /// revision or it lies in a gap. The hash at the end of a gap is checked when the gap is
-    /// filled.
+    /// Returns the running hash that is stored for a revision. Returns `None` if the revision has
+    /// been deleted, or lies in a gap that is still to be fetched. The hash at the end of a gap is
+    /// checked later, when the gap is filled.
     fn chain_at(&self, revision: u64) -> Result<Option<[u8; 32]>, Error> {
         let behind = (self.head.through.revision - revision) as usize;
         if let Some((_, chain)) = self.buffer.iter().nth_back(behind) {
@@ -184,8 +192,9 @@ impl HistoryWriter {
         }
     }
 
-    /// Writes the index of the current volume, and starts the next volume. The index is durable
-    /// before the next volume exists, so after a crash in between, this step is simply repeated.
+    /// Writes the index of the current volume (data file), and starts the next volume. The index is
+    /// made durable first. If the process crashes before the next volume exists, the whole step is
+    /// simply repeated after the restart.
     fn begin_volume(&mut self) -> Result<(), Error> {
         let (files, number) = (&self.shared.files, self.volume.end.volume);
         let postings = self.shared.state().postings.clone();
@@ -209,8 +218,9 @@ impl HistoryWriter {
     }
 }
 
-/// Turns a "too many open files" error into a warning. A commit itself opens no file. The follow-up
-/// work does, but it can be retried after the next commit.
+/// Turns a "too many open files" error into a warning. Use this for work that follows a commit,
+/// such as starting a new history file. That work is retried after the next commit. The commit
+/// itself opens no file, so it cannot fail in this way.
 fn or_later(done: Result<(), Error>) -> Result<(), Error> {
     match done {
         Err(Error::Io { source, .. })

@@ -1,8 +1,9 @@
 //! The stored format of a log chunk. A chunk holds the entries of one written batch, or as many of
-//! them as fit, together with the write's sequence number and hard state.
+//! them as fit. It also holds the write's sequence number and raft's hard state.
 //!
-//! Because the chunk carries those fields, a plain append writes just one value. It needs no sled
-//! batch, which would cost a second disk write.
+//! Because the chunk includes those two fields, a plain append does not have to update the log's
+//! metadata record as well. It writes just one value, and needs no sled batch, which would cost a
+//! second disk write.
 
 use super::head::Head;
 use crate::encoding::{Input, put_sized, put_varint};

@@ -2,7 +2,8 @@
 //! are always consistent with each other.
 //!
 //! A write either replaces this record, or stores the changed fields in the chunk that it appends.
-//! On loading, the copy with the higher sequence number wins.
+//! Those fields can thus exist in both places. Loading the log uses the version with the higher
+//! sequence number.
 
 use crate::Error;
 use crate::encoding::{Input, put_u64s, put_varint};
@@ -22,14 +23,15 @@ pub(super) struct Head {
     pub(super) hard_state: HardState,
     pub(super) membership: Membership,
     pub(super) snapshot: Option<SnapshotMeta>,
-    /// The generation number in the database keys of the installed snapshot's chunks.
+    /// The generation number of the installed snapshot. It is part of the database keys of that
+    /// snapshot's chunks, which keeps them apart from the chunks of other snapshots.
     pub(super) snapshot_generation: u64,
     pub(super) truncated_index: u64,
     pub(super) truncated_term: u64,
     /// The index of the last log entry, or `truncated_index` if the log is empty.
     pub(super) last_index: u64,
-    /// The checksum of the last chunk. It ensures that an outdated chunk cannot pass for the newest
-    /// one.
+    /// The checksum of the last chunk of log entries. It lets us detect if the database returns an
+    /// outdated version of that chunk.
     pub(super) link: u32,
 }
 

@@ -1,5 +1,5 @@
-//! The record format of the history of release 0.1.0. This code never updates that history's index,
-//! because release 0.1.0 indexes new segments itself.
+//! The format in which release 0.1.0 stores the event history. This code appends records, but never
+//! updates that history's index. After a rollback, release 0.1.0 indexes the new records itself.
 
 use crate::Error;
 use crate::checksum::{frame, unframe};
@@ -14,16 +14,18 @@ use std::collections::BTreeMap;
 
 const KIND_HEADER: u8 = b'g';
 const KIND_BODY: u8 = b'b';
-/// How many varints describe one run of the old index. It is needed to skip over the index when
-/// decoding the head.
+/// The index of release 0.1.0 consists of runs, and the head record describes each run with this
+/// many varints. We only need the number in order to skip over those descriptions.
 const RUN_NUMBERS: usize = 6;
 
 #[derive(Debug)]
 pub(super) struct LegacyHead {
     pub(super) common: Head,
-    /// The first revision of each segment that the old index does not cover yet.
+    /// The segments (runs of records) that release 0.1.0 has not indexed yet. Each is identified by
+    /// its first revision.
     pub(super) unindexed: Vec<u64>,
-    /// The encoded description of the old index. It is written back unchanged.
+    /// The bytes that describe the index of release 0.1.0. We do not interpret them, and write them
+    /// back unchanged.
     pub(super) index: Vec<u8>,
 }
 
@@ -59,8 +61,8 @@ impl LegacyHead {
         };
         let unindexed = input.u64s()?;
         let start = bytes.len() - input.len();
-        // Skip over the index's description: two lists of runs, of which the second is followed by
-        // two counters.
+        // Skip over the description of the index. It consists of a list of runs, a second list of
+        // runs, and two counters.
         for counters in [0, 2] {
             let numbers = input.length()?.checked_mul(RUN_NUMBERS)? + counters;
             (0..numbers).try_for_each(|_| input.varint().map(drop))?;
