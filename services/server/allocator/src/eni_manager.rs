@@ -1,6 +1,6 @@
-//! The `EniManager` actor, of which the leader runs one per node. It processes the node's ADDs and
-//! DELs in order, merges retries of the same request, and manages the node's ENIs and warm
-//! (pre-allocated) addresses.
+//! The `EniManager` actor. The leader runs one for each node. It processes the node's CNI ADD and
+//! DEL requests in order, and merges retries of the same request. It also manages the node's ENIs
+//! and warm (pre-allocated) addresses.
 //!
 //! To follow an ADD, start with `actor`, which receives the messages. [`state`] tracks each
 //! request, and [`choice`] decides which address it should get.

@@ -40,8 +40,8 @@ pub struct EniManager {
     waiting: Vec<Request>,
     term: Rc<Term>,
     wake: OneTimer,
-    /// True if a timer is set to plan the node's ENIs and addresses again, because pods were
-    /// scheduled to the node or are waiting.
+    /// True if a timer is already set to recalculate which ENIs and addresses the node needs. The
+    /// timer is set when pods are scheduled to the node, or are waiting.
     will_plan: bool,
     /// True if a [`Retry`] message is already in the mailbox.
     will_retry: bool,
@@ -52,8 +52,9 @@ pub struct EniManager {
 const LOAD_AGAIN_AFTER_MS: u64 = 10;
 
 thread_local! {
-    /// An empty vector for effects, which all nodes' actors on this thread reuse. Allocating a new
-    /// one would touch kilobytes of uncached memory, three times per ADD.
+    /// A reusable empty vector for effects, shared by all node actors on this thread. An ADD needs
+    /// such a vector three times. Allocating a new one each time would touch kilobytes of memory
+    /// that is not in the CPU cache.
     static SPARE: Cell<Vec<Effect>> = const { Cell::new(Vec::new()) };
 }
 
@@ -61,8 +62,8 @@ thread_local! {
 #[derive(Debug)]
 pub struct Changed(pub Vec<Dated>);
 
-/// Makes the actor retry its waiting ADDs, because a claim that they wait for has changed, or the
-/// operator has reported new Kubernetes state.
+/// Makes the actor retry its waiting ADDs. It is sent when a claim that they are waiting for has
+/// changed, or when the operator has reported new Kubernetes state.
 #[derive(Clone, Copy, Debug)]
 pub struct Wake;
 
@@ -81,9 +82,9 @@ struct Answered {
 /// that are already queued.
 struct Flush;
 
-/// A message that the actor sends to itself, to handle all [`Wake`] messages ahead of it in the
-/// mailbox at once. This saves work, because one cloud job can change many claims, and each retry
-/// reruns all waiting ADDs.
+/// A message that the actor sends to itself to retry its waiting ADDs. All [`Wake`] messages that
+/// are already in the mailbox share this one retry. That saves work: one cloud job can change many
+/// claims, and each retry reruns all waiting ADDs.
 struct Retry;
 
 /// The node's snapshot from the ledger, or `Ok(None)` if the node no longer exists.

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 type Rows = HashMap<Arc<AttachmentKey>, Arc<Allocation>, RandomState>;
 
-/// A node's allocations. It dereferences to a map whose key is the attachment (one interface of a
-/// sandbox).
+/// A node's address allocations. This type dereferences to a map. Its keys are attachments, each of
+/// which identifies one interface of a pod sandbox.
 #[derive(Debug, Default)]
 pub struct Allocations {
     rows: Rows,

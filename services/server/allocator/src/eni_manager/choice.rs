@@ -44,11 +44,12 @@ use std::sync::Arc;
 /// How long an ADD waits for the operator to report its pod. The operator's view of Kubernetes may
 /// be slightly behind the kubelet's.
 pub(crate) const FACTS_LAG_MS: u64 = 250;
-/// The longest pause between two checks for the pod's report, during the first `FACTS_LAG_MS` of an
-/// ADD.
+/// The longest pause between two checks for whether the operator has reported the pod. It applies
+/// during the first `FACTS_LAG_MS` of an ADD.
 const FACTS_POLL_MS: u64 = 25;
-/// The pause between two checks for the pod's report after `FACTS_LAG_MS` has passed. It is longer,
-/// because the operator may have died, and a thousand pods may be polling until it is replaced.
+/// The pause between two checks for whether the operator has reported the pod, once `FACTS_LAG_MS`
+/// has passed. This pause is long because the operator may have died. A thousand pods may then be
+/// polling until it is replaced.
 const SILENT_POLL_MS: u64 = 500;
 /// The name of the ADD's field for requested addresses, as it appears in error messages.
 const REQUESTED: &str = "requested_addresses";
@@ -82,8 +83,9 @@ pub enum Found {
     Promised(Vec<IpAddr>),
     /// These addresses were taken from the node's warm (pre-allocated) addresses.
     Warm(Vec<IpAddr>),
-    /// The agent offered the addresses, from those lent to the node for use without a leader. They
-    /// stay lent to the node if the ADD does not use them.
+    /// The agent offered these addresses. They are among the addresses lent to the node, which it
+    /// can hand out while there is no leader. If the ADD does not use them, they stay lent to the
+    /// node.
     Lent,
 }
 
@@ -106,8 +108,8 @@ pub struct Plan {
     /// The vSwitches that the address may come from, in the order in which they are tried. There is
     /// at least one.
     pub candidates: Vec<Arc<VSwitch>>,
-    /// True if a PodNetworking rule has set the order of `candidates`. An address that the agent
-    /// offers from a later vSwitch is then not acceptable.
+    /// True if a PodNetworking rule has set the order of `candidates`. In that case, an address
+    /// that the agent offers is rejected if it comes from a less preferred vSwitch.
     pub is_ordered: bool,
     /// The pod's requirements for an ENI, or `None` if the node is in no pool. Read it through
     /// [`Plan::need`].
@@ -224,9 +226,9 @@ pub(super) fn decide(
     }
 }
 
-/// Returns the information about the pod on which the ADD is decided: its reported Kubernetes
-/// state, and its PodNetworking rule. If the ADD must wait for the operator to report the pod,
-/// returns that decision as the error.
+/// Returns the information about the pod that is needed to decide the ADD: the pod's reported
+/// Kubernetes state, and its PodNetworking rule. If the operator has not reported the pod yet, this
+/// may return an `Err` with the decision to wait.
 fn known(add: &Add, node: &Node, world: &World<'_>) -> Result<Known, Box<Decision>> {
     let wishes = &add.wishes;
     let Some(lookup) = &wishes.lookup else {
@@ -273,8 +275,9 @@ fn is_of(add: &Add, fact: &PodFact) -> bool {
     uid.is_empty() || fact.uid.is_empty() || fact.uid == uid
 }
 
-/// Returns true if this is the first interface of its sandbox. That means that no other interface
-/// has an address yet, and none precedes it in a group of interfaces that are allocated together.
+/// Returns true if the ADD is for the first interface of its sandbox. No other interface may have
+/// an address yet. If several interfaces are allocated together, this one must also be the first of
+/// that group.
 fn is_first(add: &Add, allocations: &Allocations) -> bool {
     let is_beside = |key: &AttachmentKey| {
         key.cluster == add.key.cluster
@@ -307,8 +310,9 @@ fn repeat(allocation: &Allocation) -> Choice {
     }
 }
 
-/// Replaces the claim and the Kubernetes state version in a `Bind` decision. This is for claims
-/// that several pods may use, where the proposal must state why this pod is entitled to the claim.
+/// Replaces the claim and the Kubernetes state version in a `Bind` decision, and returns other
+/// decisions unchanged. This is used for claims that several pods may use. For those, the proposal
+/// must tell the ledger why this pod is entitled to the claim.
 fn shared(decision: Decision, claim: BindClaim, facts: Option<FactsVersion>) -> Decision {
     match decision {
         Decision::Bind(choice) => Decision::Bind(Choice {
@@ -324,9 +328,9 @@ fn has_waited(add: &Add, world: &World<'_>) -> bool {
     world.now_ms >= add.came_at_ms + FACTS_LAG_MS
 }
 
-/// Returns a decision to wait briefly for the operator to report the pod. It polls, because a
-/// running operator reports a pod within milliseconds. The pause starts at 1 ms and doubles, so
-/// that a report which arrives just after the ADD causes little delay.
+/// Returns a decision to wait briefly for the operator to report the pod. The ADD polls, because a
+/// running operator reports a pod within milliseconds. The pause starts at 1 ms and then doubles. A
+/// report that arrives just after the ADD therefore causes little delay.
 fn await_fact(add: &Add, reason: &str, world: &World<'_>) -> Decision {
     let pause_ms = if has_waited(add, world) {
         SILENT_POLL_MS
@@ -389,9 +393,9 @@ fn plan(
     places(add, node, allocations, claim, None, known, world)
 }
 
-/// Builds the plan for a pod that needs a new address, by choosing the candidate vSwitches. The
-/// first of these that names vSwitches decides: the pod's request, its PodNetworking rule, its
-/// node's pool, or its network.
+/// Builds the plan for a pod that needs a new address, by choosing the candidate vSwitches. They
+/// come from the first of these sources that names any: the pod's request, its PodNetworking rule,
+/// its node's pool, or its network.
 fn places(
     add: &Add,
     node: &Node,
@@ -461,8 +465,9 @@ fn requested(add: &Add) -> Result<Vec<IpAddr>, Failure> {
     Ok(families.into_values().collect())
 }
 
-/// Returns the vSwitch that the CNI arguments name, or else the pod's annotation, or else the
-/// vSwitch that contains the requested address. Returns `None` if none of these is given.
+/// Returns the vSwitch that the pod asks for, or `None` if it asks for none. The CNI arguments take
+/// precedence, followed by the pod's annotation. Failing those, a requested address selects the
+/// vSwitch that contains it.
 fn named_vswitch(add: &Add, world: &World<'_>) -> Result<Option<Arc<VSwitch>>, Failure> {
     if let Some(name) = &add.request.vswitch {
         let missing = || Refusal::NotFound {

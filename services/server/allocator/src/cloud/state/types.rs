@@ -41,8 +41,9 @@ impl Types {
         }
     }
 
-    /// Schedules a query for a node's instance type if its limits are unknown. With `has_trunk`,
-    /// the limit for trunk members must be known too.
+    /// Schedules a query for a node's instance type if its limits are unknown. If the node has a
+    /// trunk ENI (`has_trunk`), the type is also queried when only its limit for trunk member ENIs
+    /// is unknown.
     pub(crate) fn want(&mut self, instance_type: &InstanceType, has_trunk: bool) {
         let Some(known) = &self.known else { return };
         let is_unsaid = known.trunk_members(instance_type).is_none();
@@ -89,9 +90,10 @@ impl Types {
 // === impl CloudState ===
 
 impl CloudState {
-    /// Schedules a query for an instance type that a caller is waiting for, and returns `Ok(true)`.
-    /// Returns `Ok(false)` if there is no cloud to query. Returns the last error if a query has
-    /// just failed and its retry is not due yet.
+    /// Schedules a query for an instance type whose limits a caller needs. Returns:
+    /// - `Ok(true)` if the caller should wait for the query.
+    /// - `Ok(false)` if there is no cloud to query.
+    /// - The last error, if a query has just failed and its retry is not due yet.
     pub(crate) fn on_type_wanted(
         &mut self,
         name: &InstanceTypeName,
@@ -107,8 +109,8 @@ impl CloudState {
         }
     }
 
-    /// Queues the next instance type query if one is due. It has the lowest priority, because any
-    /// user with read access can trigger such a query, which must not delay pods.
+    /// Queues the next instance type query if one is due. The query has the lowest priority. Any
+    /// user with read access can trigger such queries, so they must not be able to delay pods.
     pub(super) fn ask_types(&mut self, now_ms: u64) {
         if self.types.due_ms().is_none_or(|due_ms| now_ms < due_ms) {
             return;

@@ -1,19 +1,22 @@
-//! Prevents a stale ENI listing from marking an address as foreign again, after
-//! `berthctl eni delete` has freed it.
+//! Guards against a stale ENI listing. After `berthctl eni delete` has freed an address, a listing
+//! may still show it on the deleted ENI. That must not cause the address to be marked as foreign
+//! (used outside Berth) again.
 
 use berth_cloud::conductor::SETTLE_MS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// The addresses that the last audit found on ENIs but not in the ledger. For an address that has
-/// since been freed, the value is the time from which a listing may mark it as foreign again.
+/// The addresses that the last audit found on ENIs in the cloud, but not in the ledger. If such an
+/// address has since been freed, its value is a time. Only a listing that began after that time may
+/// mark the address as used outside Berth again.
 #[derive(Debug, Default)]
 pub(super) struct Withheld(BTreeMap<IpAddr, Option<u64>>);
 
 impl Withheld {
-    /// Updates the map from an audit. `unknown` has the addresses that are on ENIs but not in the
-    /// ledger, and `free` has those of them that the ledger considers free. An address that is seen
-    /// for the first time may be marked as foreign immediately.
+    /// Updates the map after an audit. `unknown` contains the addresses that are on ENIs in the
+    /// cloud, but not in the ledger. `free` is the subset that the ledger considers free. An
+    /// address that is seen for the first time may be marked as foreign (used outside Berth)
+    /// immediately.
     pub fn update<'a>(
         &mut self,
         unknown: impl Iterator<Item = &'a IpAddr>,

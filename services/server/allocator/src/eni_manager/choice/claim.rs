@@ -1,5 +1,6 @@
-//! Decides the ADD of a pod that has a claim. The pod gets the claim's address once no other
-//! sandbox can still use it, and the address has been moved to the pod's node.
+//! Decides the ADD of a pod that has a claim (a reserved static address). The pod gets the address
+//! under two conditions: no other sandbox can still use it, and it has been moved to the pod's
+//! node.
 
 use super::{Allocations, Choice, Decision, FACTS_LAG_MS, Found, REQUESTED, known, other_zone};
 use crate::eni_manager::pod_networking;
@@ -20,8 +21,9 @@ use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// How long a new pod waits before its address is forcibly taken from the deleted pod's ENI. A node
-/// that is still reachable sends its DEL within this time, which makes that unnecessary.
+/// How long a new pod waits before its static address is forcibly removed from the ENI of the
+/// deleted pod. If the old node is still reachable, it sends its DEL within this time, so no force
+/// is needed.
 const TAKE_OVER_AFTER_MS: u64 = 2_000;
 
 /// Describes a static address that must be moved between ENIs before its pod can start.
@@ -29,8 +31,9 @@ const TAKE_OVER_AFTER_MS: u64 = 2_000;
 pub struct Move {
     pub claim: Arc<Claim>,
     pub from: Source,
-    /// The requirements for the target ENI. `None` if the address only has to leave its old ENI,
-    /// because the node is in no pool or the pod gets a new address.
+    /// The requirements for the ENI that the address moves to. `None` if the address only has to
+    /// leave its old ENI. That is the case if the node is in no pool, or if the pod gets a new
+    /// address.
     pub need: Option<Need>,
 }
 
@@ -104,8 +107,9 @@ fn try_decide(
         })
     };
     Ok(match &claim.state {
-        // No pod holds the claim. If the address has to move to another ENI, do not wait for
-        // `settled_at_ms`, because the move itself cuts off the previous pod.
+        // No pod holds the claim. `settled_at_ms` is the end of a safety delay after the previous
+        // pod was deleted. If the address has to move to another ENI, skip that delay, because the
+        // move itself cuts off the previous pod.
         ClaimState::Held { settled_at_ms, .. } => match world.view.standing(claim) {
             Standing::Moves(_) if !is_near && world.view.version() >= LOSSES => bind(None),
             Standing::Moves(job) => move_from(Source::Job(job)),
@@ -159,9 +163,9 @@ fn is_restart(add: &Add, claim: &Claim, allocations: &Allocations) -> bool {
             .is_some_and(|held| held.pod.uid == *uid)
 }
 
-/// Returns the ENI requirements of a pod with a claim, or `None` if the node is in no pool. The ADD
-/// does not wait for the operator to report the pod, unless a PodNetworking rule might require a
-/// separate ENI for it.
+/// Returns the ENI requirements of a pod that has a claim, or `None` if the node is in no pool.
+/// Normally this does not wait for the operator to report the pod. It waits only if a PodNetworking
+/// rule might require a separate ENI for the pod.
 fn need(
     add: &Add,
     node: &Node,
@@ -216,9 +220,10 @@ fn await_settling(claim: &Claim, settled_at_ms: u64, world: &World<'_>) -> Decis
     }
 }
 
-/// Returns the claim's last release if it was reported by someone other than the old node's agent,
-/// and that agent has not confirmed it yet. Until it does, the address may still be active on that
-/// node. A release on the ADD's own node is ignored.
+/// Checks whether the claim's address may still be active on its previous node. That is possible if
+/// someone other than that node's agent reported the old pod as gone, and the agent has not
+/// confirmed it yet. Returns that unconfirmed release, unless the previous node is the ADD's own
+/// node.
 pub(super) fn doubted(claim: &Claim, node: &Node, world: &World<'_>) -> Option<UnconfirmedRelease> {
     let own = world.view.session(node.id).map(|session| session.epoch);
     let doubt = world.sessions.unconfirmed_release(claim.generation);
@@ -266,19 +271,20 @@ pub(super) fn judge<'a>(world: &World<'a>) -> Judge<'a> {
     Judge::new(world.view, world.facts, world.sessions)
 }
 
-/// Returns the verdict on whether the sandbox that holds a static address is gone. An ADD acts only
-/// on verdicts that the ledger or the cloud enforces again.
+/// Determines whether the sandbox that holds a static address is gone, and so whether the address
+/// may be taken from it. An ADD acts on the result only in cases where the ledger or the cloud
+/// enforces it too.
 pub(super) fn verdict(key: &AttachmentKey, world: &World<'_>) -> Verdict {
     let row = world.view.static_sandbox(key);
     row.map_or(Verdict::Stays, |row| judge(world).awaited(row, false))
 }
 
-/// Decides whether to take the claim's address away from its old pod's ENI on node `at`. That
-/// guarantees that the old pod can no longer use it.
+/// Decides whether to take the claim's address away from the old pod's ENI on node `at`. Doing so
+/// guarantees that the old pod can no longer use the address.
 ///
-/// The old pod is known to be deleted once Kubernetes shows the new pod on this node, in a report
-/// newer than the old allocation. After a short wait, this returns `ready`. It returns `None` if
-/// the old pod may still be alive, or has no ENI.
+/// The old pod must be known to be deleted. The proof is that Kubernetes shows the new pod on this
+/// node, in a report that is newer than the old pod's allocation. After a short wait, this function
+/// then returns `ready`. It returns `None` if the old pod may still be alive, or has no ENI.
 fn take_over(
     add: &Add,
     node: &Node,
@@ -289,8 +295,9 @@ fn take_over(
 ) -> Option<Decision> {
     let name = &claim.name;
     let has_enis = world.view.node_by_id(at)?.pool.is_some() && world.cloud.is_some();
-    // If the claim is named after a pod, a new pod with that name proves that the old one is
-    // deleted. A claim that different pods share needs an explicit `Detach` verdict instead.
+    // If the claim is named after a pod, a new pod with the same name proves that the old pod is
+    // deleted. That proof does not work for a claim that different pods share. For such a claim,
+    // `verdict` must explicitly allow the move by returning `Detach`.
     let can_detach = || matches!(&claim.state, ClaimState::Bound { key, .. } if verdict(key, world) == Verdict::Detach);
     if !has_enis || name.pod().is_none() && !can_detach() {
         return None;
@@ -333,8 +340,9 @@ fn take_over(
     })
 }
 
-/// Returns a decision to wait for proof that the claim's current pod is gone. No timer is needed,
-/// because every such proof changes the claim or ends a session, and both wake the ADD.
+/// Returns a decision to wait for proof that the claim's current pod is gone. No timer is needed.
+/// Every such proof either changes the claim or ends the old node's session, and both of these
+/// events wake the ADD.
 fn await_holder(claim: &Claim, key: &AttachmentKey, node: NodeId, world: &World<'_>) -> Decision {
     let session = world.view.session(node);
     let left = session.and_then(|session| world.sessions.left(session.epoch));
@@ -376,9 +384,9 @@ fn existing_claim(claim: &Claim, eni: Option<EniId>) -> Choice {
     }
 }
 
-/// Returns true if the ADD itself proves that the sandbox which holds the claim on this node is
-/// gone. That is the case if the ADD is for a newer sandbox of the same pod, or if the node has
-/// rebooted since.
+/// Returns true if another sandbox on this node holds the claim, but the ADD itself proves that
+/// this sandbox is gone. That is the case if the ADD is for a newer sandbox of the same pod, or if
+/// the node has rebooted in the meantime.
 pub(super) fn supersedes(add: &Add, node: &Node, claim: &Claim, allocations: &Allocations) -> bool {
     let ClaimState::Bound { key, node: at, .. } = &claim.state else {
         return false;

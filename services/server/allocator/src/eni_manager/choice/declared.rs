@@ -1,5 +1,6 @@
-//! Delays an ADD while a Kubernetes object that affects its pod (an IPClaim, claim template,
-//! PodNetworking rule or VSwitch) has not been applied to the ledger yet. This code does no I/O.
+//! Delays an ADD until the Kubernetes objects that affect its pod have been applied to the ledger.
+//! These objects are IPClaims, claim templates, PodNetworking rules and VSwitches. This code does
+//! no I/O.
 
 use super::Decision;
 use crate::eni_manager::state::World;
@@ -13,17 +14,19 @@ use berthd_facts::{Lookup, NamedPod, PodFact};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// The longest time for which a new PodNetworking rule, a pending edit or a deletion delays pods. A
-/// rule may select every pod, so one that is never applied must not block them forever. A deletion
-/// may itself be waiting for the pod's rollout.
+/// The longest time that pods wait for a new PodNetworking rule, a pending edit or a deletion to be
+/// applied to the ledger. The limit is needed for two reasons:
+/// - A rule may select every pod. If it is never applied, it must not block all pods forever.
+/// - A deletion may itself be waiting for the pod's rollout to finish.
 const HOLD_MS: u64 = 30_000;
 /// The shortest pause between two checks of whether the object has been applied. Later pauses grow
 /// to a quarter of the time already waited.
 const POLL_MIN_MS: u64 = 50;
 
-/// Returns what must happen before the ADD can be decided: either waiting for a Kubernetes object,
-/// or ending a claim that the pod got before the object was applied. Returns `None` if the ADD can
-/// proceed.
+/// Checks whether a Kubernetes object prevents the ADD from being decided now. Returns `None` if
+/// the ADD can proceed. Otherwise the decision is one of these:
+/// - Wait until the object has been applied to the ledger.
+/// - End a claim that the pod got before the object was applied.
 pub(super) fn decide(add: &Add, world: &World<'_>) -> Option<Decision> {
     let object = awaited(add, world);
     if let Some(claim) = &add.wishes.request.existing
@@ -47,11 +50,12 @@ pub(super) fn decide(add: &Add, world: &World<'_>) -> Option<Decision> {
     })
 }
 
-/// Returns true if the claim of the pod's previous sandbox should now be ended, because it was
-/// created just before a template, rule or IPClaim that should have applied to the pod.
+/// Returns true if the claim of the pod's previous sandbox should now be ended. This handles a
+/// race: the pod got its claim just before the creation of a template, rule or IPClaim that was
+/// meant to apply to it.
 fn gives_way(claim: &Claim, awaited: Option<&Declared>, add: &Add, world: &World<'_>) -> bool {
-    // Pods that started before their objects were applied may hold each other's declared addresses.
-    // The ledger then keeps rejecting those objects until these claims end.
+    // Pods may start before their objects are applied, and get addresses that those objects assign
+    // to other pods. The ledger then keeps rejecting the objects until the pods' claims end.
     if let Some(object) = awaited {
         let is_heir = object.kind == TEMPLATE && claim.name.pod().is_some()
             || object.claim(&add.key.cluster).as_ref() == Some(&claim.name);
@@ -97,8 +101,9 @@ fn awaited(add: &Add, world: &World<'_>) -> Option<Arc<Declared>> {
     }
     let pod = named(add, wishes.fact.clone().unwrap_or_default(), world);
     objects.into_iter().find(|object| {
-        // An existing claim that is clearly older than the object takes precedence over a template,
-        // and over an IPClaim that only names the same address.
+        // The pod may already have a claim that is clearly older than the object. Such a claim
+        // takes precedence over a template. It also takes precedence over an IPClaim that has a
+        // different name but lists the same address.
         let has_older = wishes.request.existing.as_ref().is_some_and(|claim| {
             !is_young(claim, object.fact.created_wall_ms)
                 && object.claim(&own.cluster).as_ref() != Some(&claim.name)
@@ -117,9 +122,9 @@ fn awaited(add: &Add, world: &World<'_>) -> Option<Arc<Declared>> {
     })
 }
 
-/// Returns true if an object that is pending, rejected or being deleted should delay a pod that it
-/// affects. A rejected edit causes no delay, because the object's previous version stays in force
-/// in the ledger.
+/// Returns true if a pod should wait for this Kubernetes object, which is pending, rejected or
+/// being deleted. Pods do not wait for a rejected edit, because the object's previous version stays
+/// in force in the ledger.
 fn holds(object: &Declared, pod: &NamedPod, world: &World<'_>) -> bool {
     let view = world.view;
     let for_ms = world.now_ms.saturating_sub(object.since_ms);

@@ -1,10 +1,10 @@
-//! Chooses the vSwitch for a CNI network whose configuration names none, by finding the vSwitch
-//! that the network already uses. A bridge is the gateway of only one subnet, so a pod with an
-//! address from another subnet would not start.
+//! Chooses the vSwitch for a CNI network whose configuration names none. It looks for the vSwitch
+//! that the network already uses. This matters because a bridge is the gateway of only one subnet.
+//! A pod with an address from another subnet would not start.
 //!
-//! The ledger does not record this choice. It is derived from the addresses on the node's link and
-//! from the network's existing pods. It therefore survives a change of leader, and a node keeps its
-//! bridge's subnet even if other nodes use a different one.
+//! The ledger does not record this choice. It is derived each time from the addresses on the node's
+//! link, and from the network's existing pods. It therefore survives a change of leader. A node
+//! also keeps its bridge's subnet even if other nodes use a different one.
 
 use super::{Allocations, of_zone};
 use crate::eni_manager::state::World;
@@ -31,8 +31,9 @@ pub(super) fn of_network(
     world: &World<'_>,
 ) -> Result<Vec<Arc<VSwitch>>, Failure> {
     let definition = add.request.definition.as_ref();
-    // Never guess for a secondary network with a minimal configuration. It must not default to the
-    // oldest vSwitch, nor fall back to another vSwitch when its own is full.
+    // Never guess the vSwitch of a secondary network that has only a minimal `ipam` configuration.
+    // Such a network must not default to the oldest vSwitch. It must not fall back to another
+    // vSwitch either when its own is full.
     let must_know =
         definition.is_some_and(|one| one.is_minimal) && !add.key.is_of_cluster_network();
     let mut found = match of_zone(node, world.view) {
@@ -51,8 +52,9 @@ pub(super) fn of_network(
     if found.len() == 1 {
         return Ok(found);
     }
-    // For a new network, prefer the addresses on its link to existing pods. Pods with the same
-    // network name may come from another definition, which uses a different link.
+    // For a new network, the addresses on its link are better evidence than existing pods. Pods
+    // with the same network name may belong to another network definition, which uses a different
+    // link.
     let is_new = || {
         must_know
             && world
@@ -73,9 +75,9 @@ pub(super) fn of_network(
     // Move the network's vSwitch to the front. If nothing identifies it, use the oldest vSwitch.
     let own = found.remove(place.unwrap_or(0));
     found.insert(0, own);
-    // Offer no fallback vSwitch if the main plugin is the link's gateway and can route only one
-    // subnet. If the plugin is not the gateway, the link has an external router, which may serve
-    // several subnets.
+    // If the main CNI plugin is the link's gateway and can route only one subnet, offer no fallback
+    // vSwitch. If the plugin is not the gateway, the link has an external router. That router may
+    // serve several subnets, so fallbacks are allowed.
     if must_know || plugin.is_some_and(|plugin| !plugin.routes_subnets && plugin.is_gateway) {
         found.truncate(1);
     }
@@ -100,9 +102,9 @@ pub(in crate::eni_manager) fn is_kept_warm(row: &VSwitch, node: &Node, view: &Le
     )
 }
 
-/// Returns true if the ADD's bridge or secondary network already uses this vSwitch. It then keeps
-/// using the vSwitch, even if the vSwitch becomes opt-in, for example by being announced to the
-/// outside network.
+/// Returns true if the ADD's bridge or secondary network already uses this vSwitch. Such a network
+/// keeps the vSwitch even if it becomes opt-in, meaning that other pods must name it explicitly. A
+/// vSwitch becomes opt-in, for example, when it is announced to the outside network.
 fn is_tied_to(add: &Add, row: &Arc<VSwitch>, view: &LedgerView) -> bool {
     of_bridge(add.request.plugin.as_ref(), std::slice::from_ref(row)).is_some()
         || !add.key.is_of_cluster_network()
@@ -122,9 +124,9 @@ fn which_subnet(add: &Add, found: &[Arc<VSwitch>]) -> Refusal {
     }
 }
 
-/// Narrows down the vSwitches of a PodNetworking rule to the one that the pods' link already uses.
-/// All of them are returned if the main plugin can route several subnets, or is not the link's
-/// gateway.
+/// Picks, from the vSwitches of a PodNetworking rule, the one that the pod's link (such as a
+/// bridge) already uses. Returns all of the vSwitches if the main CNI plugin can route several
+/// subnets, or is not the link's gateway.
 pub(super) fn of_link(
     add: &Add,
     allocations: &Allocations,
@@ -144,8 +146,8 @@ pub(super) fn of_link(
 /// Returns the vSwitch from which a node should keep warm (pre-allocated) addresses. That is the
 /// vSwitch that most of the node's pods use, or else the one that other nodes use.
 ///
-/// The current choice, `stocked`, is kept as long as any pod of the node uses it. A pod with
-/// several interfaces therefore does not change it.
+/// The current choice, `stocked`, is kept as long as any pod on the node uses it. So the choice
+/// does not change just because a pod has several interfaces.
 pub(in crate::eni_manager) fn of_node(
     node: &Node,
     (allocations, stocked): (&Allocations, Option<VSwitchId>),
@@ -190,9 +192,9 @@ fn most(counts: &Counts, found: &[Arc<VSwitch>]) -> Option<usize> {
     used.max_by_key(|place| count(place))
 }
 
-/// Returns the index of the vSwitch that other nodes use. If they use several, this picks one by
-/// the node's ID, in the way that nodes were once spread over their zone's vSwitches. If that
-/// vSwitch is unused, it picks the most used one.
+/// Returns the index of the vSwitch that other nodes use. If they use several, the node's ID
+/// selects one. Earlier releases spread nodes over a zone's vSwitches in the same way. If the
+/// selected vSwitch has no pods, the most used one is returned instead.
 fn spread(counts: &Counts, node: &Node, found: &[Arc<VSwitch>]) -> Option<usize> {
     let is_used = |place: &usize| counts.contains_key(&found[*place].id);
     let used = (0..found.len()).filter(is_used).count();

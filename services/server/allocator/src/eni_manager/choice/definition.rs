@@ -1,9 +1,10 @@
 //! Applies a network's definition (the `ipam` section of its CNI configuration) to an ADD. The
 //! definition's subnets select the vSwitch, and its ranges limit the addresses.
 //!
-//! Earlier releases ignored some of these keys. A network that still has pods from such a release
-//! is exempt from those keys, and `diagnostics::mismatches` warns about it. A pod that gets such an
-//! exception is marked as legacy too, so the exception passes on to later pods.
+//! Earlier releases of Berth ignored some keys of the definition. If a network still has pods from
+//! such a release (legacy pods), those keys are still ignored, and `diagnostics::mismatches` warns
+//! about it. A new pod that gets this exception is marked as legacy too, so the exception carries
+//! over to later pods.
 
 use super::own_claim;
 use crate::eni_manager::state::World;
@@ -17,8 +18,9 @@ use berthd_replica::failure::Failure;
 use berthd_replica::request::has_own_link;
 use std::sync::Arc;
 
-/// The ways in which a network may deviate from its CNI configuration, because it has pods from an
-/// earlier release that ignored parts of it.
+/// The ways in which a network may deviate from its CNI configuration. A network gets these
+/// exceptions if it has pods from an earlier Berth release, which ignored parts of the
+/// configuration.
 struct Exceptions {
     /// Invalid or unsupported keys in the configuration do not fail the ADD.
     keys: bool,
@@ -34,8 +36,9 @@ impl Exceptions {
     fn of(add: &Add, definition: &Definition, found: Option<VSwitchId>, world: &World<'_>) -> Self {
         let pods = |provenance| world.view.uses().with(&add.key, provenance);
         let legacy = pods(Provenance::Legacy);
-        // Also check the pod's claims for signs of an earlier release. A restarting static pod may
-        // have been the network's only pod, so that no allocation is left to show it.
+        // Also check whether the pod's claims date from an earlier release. A restarting pod with a
+        // static address may have been the network's only pod. Its claim is then the only remaining
+        // evidence.
         let own = ClaimName::of_sandbox(&add.key, &add.request.pod, world.view.version());
         let is_legacy = |claim: &&Claim| match &claim.last_use {
             Some(last) => last.is_legacy && last.network == add.key.network,
@@ -43,14 +46,15 @@ impl Exceptions {
         };
         let claim = own_claim::all(add, world).find(is_legacy);
         let is_there = found.is_some_and(|id| legacy.contains(&id));
-        // Ignore legacy pods in other vSwitches if the definition is minimal. The releases that
-        // ignored subnets never accepted such a definition, so those pods belong to another network
-        // with the same name.
+        // If the definition is minimal, ignore pods from earlier releases that are in other
+        // vSwitches. The releases that ignored subnets never accepted a minimal definition. Those
+        // pods must therefore belong to another network with the same name.
         let is_elsewhere = !definition.is_minimal && legacy.len() > usize::from(is_there);
         let has_claim = !definition.is_minimal && claim.is_some();
         let is_established = found.is_some_and(|id| pods(Provenance::Defined).contains(&id));
-        // Make no exception for a minimal definition without usable subnets. The network would hand
-        // out addresses that it should exclude, and no earlier release accepted such a definition.
+        // Make no exception for a minimal definition that has no usable subnets. The network would
+        // then hand out addresses that it should exclude. No existing network depends on this,
+        // because no earlier release accepted such a definition.
         let lacks_ranges = definition.is_minimal && definition.subnets.is_empty();
         Self {
             keys: !lacks_ranges
@@ -62,9 +66,10 @@ impl Exceptions {
     }
 }
 
-/// Applies the network's definition to the ADD, at most once. It sets the request's vSwitch to the
-/// one that the definition selects. If the network has an exception, it removes the definition's
-/// subnets from the request instead.
+/// Applies the network's definition (the `ipam` section of its CNI configuration) to the ADD,
+/// unless that was already done. It sets the request's vSwitch to the one that the definition
+/// selects. A network with pods from an earlier release may be exempt. In that case, the
+/// definition's subnets are removed from the request instead.
 pub(super) fn apply(add: &mut Add, node: &Node, world: &World<'_>) -> Result<(), Failure> {
     let (Some(definition), Provenance::Unknown) = (add.request.definition.clone(), add.provenance)
     else {
@@ -125,9 +130,9 @@ fn apply_subnets(
     Ok(is_honoured)
 }
 
-/// Returns true if the definition may have a different subnet size or gateway than its vSwitch.
-/// That is not allowed if only other networks have pods in the vSwitch, because the difference is
-/// then a mistake and not an intended edit.
+/// Returns true if the network's definition may have a different subnet size or gateway than its
+/// vSwitch. This is not allowed if the vSwitch has pods of other networks, but none of this one.
+/// The difference is then a mistake, not an intended edit.
 fn may_differ(add: &Add, row: &VSwitch, world: &World<'_>) -> bool {
     let uses = world.view.uses();
     let is_its =
@@ -135,9 +140,9 @@ fn may_differ(add: &Add, row: &VSwitch, world: &World<'_>) -> bool {
     is_its && has_own_link(&add.request, row) && world.view.version() >= AUDIT
 }
 
-/// Checks the size of the definition's subnet against the vSwitch. A smaller subnet is served from
-/// part of the vSwitch. For a larger one, this returns an error that makes the leader's admission
-/// code grow the vSwitch and retry the ADD.
+/// Compares the size of the subnet in the network's definition with that of the vSwitch. A smaller
+/// subnet is served from part of the vSwitch. For a larger subnet, this returns a special error.
+/// The leader responds to that error by growing the vSwitch and retrying the ADD.
 fn check_size(
     add: &Add,
     definition: &Definition,
@@ -149,7 +154,8 @@ fn check_size(
         return Ok(());
     };
     let may_differ = may_differ(add, row, world) && (definition.is_minimal || !exceptions.subnet);
-    // Allow for a vSwitch that has grown because another network's definition shares it.
+    // The vSwitch may be larger than this definition because another network shares it, and caused
+    // it to grow. Accept that case.
     let is_shared = row.is_managed() && has_own_link(&add.request, row) && !exceptions.subnet;
     match definition.is_within(row) {
         true if may_differ || is_shared && has_grown_from(definition, row) => Ok(()),
@@ -195,8 +201,8 @@ fn check_gateway(
     }
 }
 
-/// Returns the error that makes the leader's admission code create or grow the vSwitch for this
-/// definition.
+/// Returns a special error, to which the leader responds by creating or growing the vSwitch for
+/// this network definition.
 fn missing(definition: &Definition) -> Failure {
     let cidrs: Vec<_> = definition
         .subnets
