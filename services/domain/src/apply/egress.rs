@@ -1,6 +1,6 @@
-//! Changes an egress claim, which is an address that pods share for outgoing connections. A node's
-//! block of source ports is freed only after the node has confirmed its release or is known to be
-//! dead.
+//! Changes an egress claim, which is an address that pods share for outgoing connections. Each node
+//! uses its own block of source ports on that address. A block is freed only after its node has
+//! confirmed that it no longer uses the block, or is known to be dead.
 
 use super::{Context, Decided, Decision, delete_claim, ending, extend_claim, invalid, recovering};
 use crate::address::NetworkKind;
@@ -13,8 +13,8 @@ use crate::row::{
 };
 use std::sync::Arc;
 
-/// The maximum number of nodes that announce one egress address. With three, the address stays
-/// reachable if two of them fail while there is no leader.
+/// The maximum number of nodes that announce one egress address. Only the leader can appoint new
+/// ones. With three, the address stays reachable even if two of them fail while there is no leader.
 pub const ANNOUNCERS_MAX: usize = 3;
 /// The maximum number of destinations of an egress claim. It keeps the row small, because every
 /// change of a port block stores the whole row twice in the history.
@@ -86,8 +86,8 @@ pub(super) fn end(context: &Context, claim: &Arc<Claim>) -> Decision {
 
 fn store(context: &Context, claim: &Arc<Claim>, egress: Egress) -> Decision {
     let mut changes = Vec::new();
-    // Remove a deleted claim only after all nodes have reported. After a recovery, a node may have
-    // a port block that the ledger lacks.
+    // After a recovery, a node may use a port block that the ledger does not know about. So the row
+    // of a deleted claim must stay until all nodes have reported.
     if egress.is_ending && egress.holders().next().is_none() && has_all_reports(context).is_ok() {
         delete_claim::cool(context, &mut changes, claim);
         changes.push(ending::removed(claim));
@@ -180,8 +180,9 @@ fn free_revoked(egress: &mut Egress, node: NodeId, cooling: BlockState) {
     egress.former_announcers.retain(|former| *former != node);
 }
 
-/// Records the port block that a node reports after a recovery. The report overrides the ledger,
-/// because the node got these ports only after their previous users had confirmed the release.
+/// Records the port block that a node reports after a recovery, and drops any stored blocks that
+/// overlap it. That is safe, because the node was granted these ports only after their previous
+/// users had given them up.
 fn adopt(
     context: &Context,
     egress: &mut Egress,

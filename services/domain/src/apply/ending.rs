@@ -25,8 +25,9 @@ pub(super) struct Ending<'a> {
     /// True if the node no longer exists, so that the released addresses are not recorded on its
     /// ENI.
     pub(super) node_gone: bool,
-    /// An address for which another host on the node's link answered, with that host's MAC address.
-    /// A dynamic address is then withheld, because its next pod would conflict with that host.
+    /// Set if the node probed one of the addresses, and another host on the link answered. It holds
+    /// the address and that host's MAC address. If the address is dynamic, it is withheld, because
+    /// its next pod would have the same conflict.
     pub(super) answered: Option<(IpAddr, EthernetAddress)>,
 }
 
@@ -52,8 +53,8 @@ pub(super) fn end(
     // Ignore a conflict on the link for an address on an ENI, because the cloud determines who owns
     // that address.
     let answered = ending.answered.filter(|_| allocation.eni.is_none());
-    // If this allocation created the claim and its address turned out to be taken, delete the
-    // claim. It was never used, and the pod's next ADD gets another address.
+    // If this allocation created the claim, and another host turned out to have the address, delete
+    // the claim. The claim was never used, and the pod's next ADD gets another address.
     let is_unused = |claim: &Claim| answered.is_some() && claim.id.0 == allocation.generation.0;
     let ends = |claim: &&Arc<Claim>| fires(claim) && ending.pod_gone || is_unused(claim);
     match claim {
@@ -89,9 +90,11 @@ pub(super) fn end(
     }
 }
 
-/// Returns true if each pod on the node has its own ENI, and all ENI slots are used. The cooling
-/// period is shortened on such a node, because the next pod can get no other address. That is safe
-/// because moving the ENI out of the old pod leaves no state of that pod on the node.
+/// Returns true if each pod on the node has its own ENI, and all ENI slots are used.
+///
+/// On such a node, the next pod can only get an address that was just released, so the cooling
+/// period is shortened. That is safe, because no state of the old pod remains on the node once the
+/// ENI has been moved out of that pod.
 fn is_full_and_exclusive(context: &Context, node: NodeId) -> bool {
     let ledger = &context.ledger;
     let Some(node) = ledger.node(node).filter(|_| ledger.version() >= MACHINES) else {
@@ -102,8 +105,8 @@ fn is_full_and_exclusive(context: &Context, node: NodeId) -> bool {
         && ledger.eni_slots_used(node.id) >= node.usable_eni_slots()
 }
 
-/// Returns the managed ENI on which the allocation's static address stays after its pod ends, until
-/// a cloud job removes it. Returns `None` if there is no such ENI.
+/// Returns the allocation's ENI, if Berth manages it. A static address stays on that ENI after its
+/// pod has ended, until a cloud job removes it.
 fn on_its_eni(context: &Context, allocation: &Allocation) -> Option<OnEni> {
     let eni = allocation.eni.as_ref()?;
     let is_ours = context.ledger.eni_named(allocation.node, eni).is_some();
@@ -165,8 +168,8 @@ pub(super) fn cooling(
     }
 }
 
-/// Returns the state of an address for which an unknown host answered. It is withheld for
-/// `FOREIGN_MS`, and then probed again before its next use.
+/// Returns the state for an address that an unknown host on the link uses. The address is withheld
+/// for `FOREIGN_MS`, and is probed again before its next use.
 fn foreign(context: &Context, by: EthernetAddress) -> AddressState {
     AddressState::Answered {
         by,
@@ -175,8 +178,10 @@ fn foreign(context: &Context, by: EthernetAddress) -> AddressState {
 }
 
 /// Returns the state of a claim whose pod has just ended. The next pod must wait at least
-/// `settle_ms`. During a recovery it always waits at least `SETTLE_MS`, because a pod that the
-/// ledger lacks may have used the address more recently.
+/// `settle_ms`.
+///
+/// During a recovery, the wait is never shorter than `SETTLE_MS`. Another pod may have used the
+/// address since the backup, and its interface may still exist.
 pub(super) fn held(context: &Context, claim: &Claim, settle_ms: u64) -> ClaimState {
     let now_ms = context.now_ms;
     let is_doubtful = context.ledger.version() >= MACHINES && context.ledger.is_recovering();
@@ -267,8 +272,8 @@ pub(super) fn removed(claim: &Arc<Claim>) -> Change {
     }
 }
 
-/// Returns the change that stores a tombstone for the interface. An ADD from the same boot that was
-/// invoked at or before `invoked_at_ms` is then refused.
+/// Returns the change that records the interface as deleted (a tombstone). From then on, an ADD for
+/// it is refused if it was invoked in the same boot, at or before `invoked_at_ms`.
 pub(super) fn tombstone(
     context: &Context,
     key: &Arc<AttachmentKey>,

@@ -1,5 +1,8 @@
-//! Processes everything that has expired by the current ledger time: cooling periods of released
-//! addresses, TTLs of claims, tombstones of DELs, and stored request results.
+//! Processes everything that has expired by the current ledger time:
+//! - the cooling periods of released addresses,
+//! - the TTLs of claims,
+//! - the records of past DELs (tombstones), and
+//! - stored request results.
 
 use super::{Context, Decided, Decision, delete_claim, ending, invalid, request};
 use crate::address::address;
@@ -13,8 +16,11 @@ use crate::row::{AddressState, Change};
 /// hundred kilobytes, and its duration to milliseconds.
 const LIMIT_MAX: u32 = 4_096;
 
-/// A row that has expired. Storage slot numbers differ between replicas, so rows with the same time
-/// and hash must all expire in the same command.
+/// A row that has expired.
+///
+/// Rows with the same expiry time and hash differ only in `slot`, which is not the same on all
+/// replicas. So such rows must all expire in the same command. Otherwise the replicas could pick
+/// different ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Due {
     Cooling(u128),
@@ -53,8 +59,8 @@ fn unordered(changes: Vec<Change>) -> Vec<Change> {
     map.into_values().collect()
 }
 
-/// Returns the expired rows, oldest first. It returns at most `limit` rows, plus those that tie
-/// with the last one.
+/// Returns up to `limit` expired rows, oldest first. If further rows have the same time and hash as
+/// the last one, they are included too.
 fn due(context: &Context, limit: usize) -> Vec<(u64, Due)> {
     let ledger = context.ledger;
     let cooling = ledger
@@ -81,8 +87,8 @@ fn due(context: &Context, limit: usize) -> Vec<(u64, Due)> {
     due
 }
 
-/// Appends up to `limit` expired rows from one queue to `due`, plus those that tie with the last
-/// one.
+/// Appends up to `limit` expired rows from one queue to `due`. If further rows have the same time
+/// and hash as the last one, they are appended too.
 fn first(
     queue: impl Iterator<Item = (u64, Due)>,
     now_ms: u64,

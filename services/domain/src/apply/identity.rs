@@ -11,8 +11,8 @@ use std::sync::Arc;
 /// The maximum number of revocations that commands can add to one identity, so that its row fits
 /// into one chunk of a snapshot.
 const REVOCATIONS_MAX: usize = 256;
-/// How many other identities have their expired revocations removed whenever a node is removed.
-/// Each removal adds at most one revocation, so expired ones do not pile up.
+/// Each removal of a node also cleans up the expired revocations of up to this many other
+/// identities. A removal adds at most one revocation, so expired ones do not pile up.
 const FORGOTTEN_MAX: usize = 8;
 
 pub(super) fn set_revoked(context: &Context, command: &SetRevoked) -> Decided {

@@ -14,11 +14,12 @@ const AWAIT_THE_CLOUD: &str = "Berth returns the addresses and ENIs that no pod,
     (see `berthctl eni list`)";
 
 /// Refuses changes that would leave a row referring to something that no longer exists. If the
-/// state is already inconsistent, it also quarantines addresses that could otherwise be assigned
+/// ledger is already inconsistent, this also quarantines addresses that could otherwise be assigned
 /// twice.
 ///
-/// Deletions of allocations, claims, ENIs and jobs are too frequent for this check. Their commands
-/// update the referring rows themselves, and invariant A20 tests that.
+/// The check skips deletions of allocations, claims, ENIs and jobs, because they are too frequent.
+/// The commands that delete those rows update the references themselves, and invariant A20 verifies
+/// that.
 pub(super) fn enforce(context: &Context, changes: &mut Vec<Change>) -> Result<(), Refusal> {
     let subject = changes.iter().find_map(subject);
     let inherits = changes.iter().any(inherits_state);
@@ -96,8 +97,8 @@ fn subject(change: &Change) -> Option<(&'static str, String)> {
     })
 }
 
-/// Returns true if the change raises the cluster version or begins a recovery. The ledger then
-/// takes over state from an older release or a backup, which may be inconsistent.
+/// Returns true if the change raises the cluster version or begins a recovery. In both cases, the
+/// ledger's rows may be inconsistent, because they come from an older release or from a backup.
 fn inherits_state(change: &Change) -> bool {
     match change {
         Change::Cluster { before, after } => before.version != after.version,
@@ -132,9 +133,11 @@ fn dangling(before: &Ledger, after: &Ledger, is_strict: bool) -> Option<String> 
     })
 }
 
-/// Describes an address on an ENI whose row this vSwitch change would delete, or returns `None`. A
-/// vSwitch normally drops the rows of recently released addresses, but only those rows record that
-/// an ENI still has the addresses.
+/// Checks whether a change of a vSwitch would lose track of an address that is still on an ENI. If
+/// so, returns a message for the user.
+///
+/// Such a change normally drops the rows of recently released addresses. But those rows are the
+/// only record that an ENI still has the addresses.
 fn forgotten_on_eni(before: &Ledger, after: &Ledger, change: &Change) -> Option<String> {
     let Change::VSwitch { id, .. } = change else {
         return None;

@@ -1,8 +1,9 @@
 //! Lends a node's pre-allocated addresses to its agent, or takes them back. The agent can give lent
 //! addresses to pods while no leader is reachable.
 //!
-//! A loan has no time limit, because an outage can last longer than a session, which ends after a
-//! minute without a leader. That is safe because nothing else can get a lent address.
+//! A loan has no time limit, and does not end with the agent's session. A session ends after a
+//! minute without a leader, but an outage can last longer. An unlimited loan is safe, because the
+//! ledger gives a lent address to no one else.
 
 use super::{Context, Decided, Decision, given, recovering, session};
 use crate::command::Lend;

@@ -14,8 +14,11 @@ use crate::row::{AddressState, Allocation, BOUND_AHEAD, Change, Claim, ClaimStat
 use crate::version::AUDIT;
 use std::sync::Arc;
 
-/// Validates the ADD of a live migration's target sandbox, and returns the migration state for the
-/// claim. The extra sandbox of an earlier migration must be proven gone, and is added to `ended`.
+/// Validates the ADD for the target sandbox of a live migration, and returns the claim's new
+/// migration state.
+///
+/// An inactive sandbox may be left over from an earlier migration. There must be proof that it is
+/// gone, and its allocation is then added to `ended`.
 pub(super) fn begin(
     context: &Context,
     command: &Bind,
@@ -66,7 +69,8 @@ fn obstacle(
             .node(id)
             .is_some_and(|row| row.pool.is_some() || row.eni_slots > 0)
     };
-    // An import may not know the network's name.
+    // An imported allocation may not have the real network name, so the names are not compared in
+    // that case.
     let is_imported = holder.is_adopted() && context.ledger.version() >= AUDIT;
     let is_beside = (is_imported || holder.key.network == command.key.network)
         && holder.key.interface == command.key.interface;
@@ -95,8 +99,8 @@ fn obstacle(
     }
 }
 
-/// Returns true if the claim has a live migration, and a new sandbox of this pod only replaces the
-/// sandbox in which the guest runs. The migration then continues.
+/// Returns true if the claim's live migration continues after a new ADD for this pod and node. That
+/// is the case if the new sandbox only replaces the sandbox in which the guest runs.
 pub(super) fn goes_on(context: &Context, claim: &Claim, pod: &PodIdentity, node: NodeId) -> bool {
     claim.migration.is_some()
         && active(context, claim).is_some_and(|row| row.pod == *pod && row.node == node)
@@ -118,7 +122,7 @@ pub(super) fn check_next_holder(
 }
 
 /// Checks that the inactive sandbox of a live migration is gone, and adds its allocation to
-/// `ended`. It needs the same proofs and the same waiting period as any previous user of a claim.
+/// `ended`. The same proofs and waiting period apply as for any previous pod of a claim.
 fn end_standby(
     context: &Context,
     command: &Bind,
@@ -160,8 +164,8 @@ fn held_by(claim: &Claim, holder: String, settled_at_ms: Option<u64>) -> Refusal
     }
 }
 
-/// Returns an error if a live migration is under way. An administrator's confirmation that the
-/// claim's pod is gone would not specify which of the two sandboxes is meant.
+/// Returns an error if a live migration is under way. The claim then has two pods. If an
+/// administrator confirms that its pod is gone, it is unclear which of them is meant.
 pub(super) fn none_under_way(claim: &Claim) -> Result<(), Refusal> {
     match claim.standby() {
         None => Ok(()),

@@ -7,8 +7,9 @@ use crate::row::{Change, ClockStep, Cluster};
 
 pub(super) fn decide(context: &Context, step: &ClockStep) -> Decided {
     let before = context.ledger.cluster_row();
-    // The leader can only report the start of its term as `since`. If the clock already jumped
-    // during that term, the old clock was in use only from that jump on.
+    // `since` should be the revision at which the old clock came into use, but the leader reports
+    // the start of its term. If the clock already jumped earlier in that term, use the revision of
+    // that jump instead.
     let earlier = before.clock_step.map(|earlier| earlier.revision);
     let step = ClockStep {
         revision: context.revision,

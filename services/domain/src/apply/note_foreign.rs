@@ -1,5 +1,5 @@
-//! Records which addresses something outside Berth uses in the cloud, so that they are not assigned
-//! to pods.
+//! Records which addresses in the cloud are used by something outside Berth, so that they are not
+//! assigned to pods.
 
 use super::{Context, Decided, Decision, given};
 use crate::command::NoteForeign;

@@ -13,8 +13,8 @@ use crate::version::OVERLAY;
 /// The maximum number of reservations in a vSwitch. It limits the row's size, because every change
 /// stores the whole row twice in the history.
 const RESERVATIONS_MAX: usize = 4_096;
-/// The maximum number of reservations before cluster version 6. Older servers refuse more, and all
-/// replicas must reach the same decision.
+/// The maximum number of reservations before cluster version 6. Older servers refuse to exceed this
+/// number, so newer ones must refuse too, or the replicas would diverge.
 const RESERVATIONS_BEFORE_6_MAX: usize = 128;
 /// The maximum total size of the owners and comments of a vSwitch's reservations, so that the
 /// vSwitch fits into one response.
@@ -109,8 +109,8 @@ fn change(notes: &mut Notes, note: &Note) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Stores a network's address ranges, replacing its earlier ones. If the limit is exceeded, the
-/// oldest entries are dropped, because the deletion of a network definition is never reported.
+/// Stores a network's address ranges, replacing its earlier ones. The ledger is never told when a
+/// network definition is deleted. So it drops the oldest entries once the limit is exceeded.
 fn set_ranges(all: &mut Vec<NetworkRanges>, new: &NetworkRanges) {
     if all.contains(new) {
         return;

@@ -9,9 +9,11 @@ use crate::outcome::Outcome;
 use crate::row::{Allocation, Change, ENDED_BOOTS_MAX, Session};
 use std::sync::Arc;
 
-/// Opens a session, or updates the open one. This is refused during a recovery, because the agent
-/// would unblock addresses that the restored ledger lists for the node, but that other pods may
-/// have by now. The agent must report its running pods first.
+/// Opens a session, or updates the open one.
+///
+/// This is refused during a recovery, and the agent must report its running pods first. With a
+/// session, the agent would unblock all addresses that the restored ledger lists for the node. But
+/// other pods may have got those addresses since the backup.
 pub(super) fn decide(context: &Context, command: &OpenSession) -> Decided {
     recovering::none_open(context)?;
     let node = &context.node(command.node)?.row;
@@ -40,9 +42,11 @@ pub(super) fn decide(context: &Context, command: &OpenSession) -> Decided {
     }
 }
 
-/// Updates the open session, after the agent has restarted or has confirmed its fences. A repeated
-/// confirmation is stored only if something relevant to fencing has changed, so that it does not
-/// use up a revision.
+/// Updates the open session. This happens when the agent has restarted, or confirms which static
+/// addresses it would block if the session expired.
+///
+/// A repeated confirmation is stored only if those addresses or their settings have changed.
+/// Otherwise it would use up a revision for nothing.
 fn go_on(context: &Context, command: &OpenSession, before: &Arc<Session>) -> Decision {
     let is_news = before.fenced == Revision(0) || context.ledger.is_told_otherwise(before);
     let is_own = command.fenced.0 >= before.epoch.0;
@@ -51,8 +55,9 @@ fn go_on(context: &Context, command: &OpenSession, before: &Arc<Session>) -> Dec
         true => before.fenced,
         false => Revision(0),
     };
-    // End the extended lease once the agent confirms a revision at or after its start. Only the
-    // restarted agent can do that, and by then it has put every fence back on a short lease.
+    // A stopping agent may have got an extended lease to cover its restart. End that lease once an
+    // agent confirms a revision at or after the lease's start. Only the restarted agent can do
+    // that, and by then it has put every static address back on the normal short lease.
     let running = before.long_lease.filter(|since| command.fenced < *since);
     let after = Session {
         fences_since: fences_since(context, command, Some(before)),
@@ -118,8 +123,8 @@ fn begin(context: &Context, command: &OpenSession) -> Decision {
     let strays = strays.filter(|row| row.node == command.node && is_older(&row.boot, command));
     let strays: Vec<_> = strays.cloned().collect();
     recovering::end_strays(context, &mut changes, &strays, 0);
-    // Opening a session also counts as the node's report after a recovery. An agent that is too old
-    // to send a late report accepts the ledger's list of pods as it is.
+    // After a recovery, opening a session also counts as the node's report of its pods. Older
+    // agents cannot send a late report. They accept the ledger's list of pods as it is.
     recovering::settle(context, &mut changes, command.node);
     Decision {
         changes,

@@ -58,9 +58,10 @@ fn in_a_vpc(outside: &Outside) -> Refusal {
     )
 }
 
-/// Refuses to create an announced vSwitch as the first vSwitch of an unused zone. Nodes use the
-/// zone "default" only while the zone in their label has no vSwitch, so the new vSwitch would
-/// become their main pod network.
+/// Refuses to create an announced vSwitch in a zone that has no vSwitches and no nodes yet.
+///
+/// A node falls back to the zone "default" only while the zone in its label has no vSwitch. So the
+/// new vSwitch would unintentionally become the main pod network of such nodes.
 pub(super) fn check_zone(context: &Context, new: &VSwitch) -> Result<(), Refusal> {
     let ledger = context.ledger;
     let takes_over = new.outside.is_announced()
@@ -85,11 +86,12 @@ pub(super) fn may_announce(row: &VSwitch, address: IpAddr) -> bool {
     row.outside.is_announced() && row.contains(address) && !row.excludes(address)
 }
 
-/// Validates the vSwitch's routers, and refuses a change that would allow the address of a node or
-/// a BGP peer to be announced for a pod.
+/// Validates the vSwitch's routers. Also refuses a change that would let a pod get and announce the
+/// address of a node or a BGP peer.
 ///
-/// Only addresses that this change exposes are checked, so a node that joined later does not block
-/// other changes. The audit withholds such a node's address instead.
+/// Only addresses that become announceable through this change are checked. So a node that joined
+/// later with an address in the vSwitch does not block unrelated changes. The audit withholds that
+/// node's address instead.
 pub(super) fn check_hosts(
     context: &Context,
     before: Option<&VSwitch>,
