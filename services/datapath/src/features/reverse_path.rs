@@ -2,8 +2,8 @@
 //! plugin's network, and restores it later.
 //!
 //! When Berth runs beside another plugin, each packet travels over the network of its destination.
-//! A request therefore arrives on a different interface than its reply leaves on, and strict mode
-//! would drop it.
+//! So a request arrives on one interface and its reply leaves on another. Strict mode would drop
+//! such packets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -23,8 +23,8 @@ const LOOSE: &str = "2";
 const STRICT_VALUES: [&str; 2] = ["0", "1"];
 
 /// Tracks the interfaces on which Berth has loosened reverse-path filtering since the last boot.
-/// The original values are saved in a file, so that a later agent process or the cleanup can
-/// restore them.
+/// The original values are saved in a file, so that they can still be restored after the agent
+/// restarts or is uninstalled.
 #[derive(Debug)]
 pub struct ReversePathFilters {
     file: PathBuf,
@@ -52,8 +52,8 @@ impl ReversePathFilters {
         }
     }
 
-    /// Loosens reverse-path filtering if the settings list IPv4 ranges of another plugin's network,
-    /// and restores it otherwise. This call blocks.
+    /// Loosens reverse-path filtering if Berth runs beside another CNI plugin that has IPv4 ranges
+    /// (`--beside-cidrs`). Otherwise, restores the original values. This call blocks.
     pub fn reconcile(&mut self, host: &Host, settings: &Settings) -> Result<(), Error> {
         let is_alone = !settings.beside_cidrs.iter().any(|it| it.addr().is_ipv4());
         if is_alone && self.loosened.is_empty() {
@@ -120,9 +120,10 @@ impl ReversePathFilters {
     }
 }
 
-/// Returns the interfaces that lead to other nodes' pods in `cidrs`. The interfaces of local pods
-/// are not included, because their routes have no gateway. They keep strict filtering, which
-/// prevents spoofing.
+/// Returns the interfaces that lead to pods in `cidrs` that run on other nodes.
+///
+/// The interfaces of local pods are left out, and are recognised by their routes having no gateway.
+/// Those interfaces keep strict reverse-path filtering, which prevents spoofing.
 fn links_to(cidrs: &[IpNet], host: &Host, kernel: &mut Kernel) -> Result<BTreeSet<String>, Error> {
     let is_inside = |to: IpNet| to.addr().is_ipv4() && cidrs.iter().any(|cidr| cidr.contains(&to));
     let routes = kernel.main_paths(|route| is_inside(route.to))?;

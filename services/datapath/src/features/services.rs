@@ -74,8 +74,8 @@ pub struct Services {
 pub struct Freshness {
     /// The time at which the agent began to watch the stream of Service updates.
     pub started_at_ms: u64,
-    /// The last time at which the Kubernetes API server confirmed that the applied updates were
-    /// current.
+    /// The last time at which the Service data on this node was known to match the Kubernetes API
+    /// server's.
     pub confirmed_at_ms: Option<u64>,
     /// True if the stream of Service updates is currently working.
     pub is_current: bool,
@@ -104,8 +104,8 @@ struct State {
     /// [`Services::reset_tcp`] consumes these entries.
     departed: BTreeMap<IpAddr, Instant>,
     backends_changed: bool,
-    /// The error that shows that the kernel cannot disconnect UDP sockets. If it is set, UDP
-    /// Services are left to kube-proxy.
+    /// Set if the kernel cannot disconnect UDP sockets, and holds the error that showed this. UDP
+    /// Services are then left to kube-proxy.
     udp_error: Option<String>,
     /// The Service frontends that could not be written to the eBPF maps. `map_error` holds the
     /// first such error.
@@ -114,9 +114,11 @@ struct State {
 }
 
 impl Services {
-    /// Attaches the eBPF programs, replacing those of an earlier agent process and keeping the
-    /// contents of their maps. On failure it removes the programs and maps, so that kube-proxy
-    /// handles all Services. Otherwise the old entries would stay in use without being updated.
+    /// Attaches the eBPF programs for Services. They replace the programs of an earlier agent
+    /// process, and reuse the contents of its maps.
+    ///
+    /// If this fails, the programs and maps are removed, so that kube-proxy handles all Services.
+    /// If they were kept, the old map entries would stay in use without ever being updated.
     pub fn open(
         host: &'static Host,
         bpf_dir: &Path,
@@ -186,8 +188,8 @@ impl Services {
         self.plain_pods.check(notified)
     }
 
-    /// Applies a batch of Service updates that ends with one marked `synced`. The first call must
-    /// include a full snapshot.
+    /// Applies a batch of Service updates. The last update in the batch must be marked `synced`,
+    /// and the first call must include a full snapshot.
     pub fn apply(&self, updates: impl IntoIterator<Item = ServiceUpdate>) -> FollowUp {
         let state = &mut *self.state();
         let mut changes = state.catalog.apply(updates);
@@ -215,9 +217,11 @@ impl Services {
         }
     }
 
-    /// Enables Service translation for the node and for the given pods, except pods that opt out. A
-    /// pod that the servers have not seen yet may use a service mesh, so it stays with kube-proxy
-    /// for now if it can reach it.
+    /// Enables eBPF Service translation for the node and for the given pods, except pods that opt
+    /// out.
+    ///
+    /// If the servers have not seen a pod yet, we cannot tell whether it uses a service mesh. Such
+    /// a pod is left to kube-proxy for now, provided that its traffic can reach kube-proxy.
     pub fn set_pods<'a>(
         &self,
         pods: impl Iterator<Item = &'a Attachment>,
@@ -237,8 +241,9 @@ impl Services {
                 None => freshness.is_current,
             };
             let has_fallback = has_kube_proxy && namespaces::reaches_kube_proxy(pod);
-            // Before the first snapshot, only pods added since this agent started may join. An
-            // earlier agent process may have excluded an older pod because it opted out.
+            // Until the first snapshot arrives, we do not know which pods have opted out. An
+            // earlier agent process may have excluded a pod for that reason. So until then, only
+            // pods that were added since this agent started may be enabled.
             let is_undecided = catalog.has_snapshot || added_at_ms >= freshness.started_at_ms;
             is_known
                 || freshness.confirmed_at_ms >= Some(added_at_ms)
@@ -296,8 +301,7 @@ impl Services {
         Vec::from_iter(counts).into_iter().sum()
     }
 
-    /// Returns a problem for each reason why some Service traffic cannot be handled by eBPF as
-    /// configured.
+    /// Returns the problems that currently keep eBPF from handling Service traffic as configured.
     pub fn problems(&self) -> Vec<Problem> {
         let state = self.state();
         let udp_error = state.udp_error.iter().filter(|_| !self.has_kube_proxy());

@@ -53,8 +53,9 @@ impl Policies {
         Arc::clone(&entry.compiled)
     }
 
-    /// Builds the cache key from everything that the chains depend on: the direction, the rule
-    /// groups, and the shape of each peer set.
+    /// Builds the cache key from everything that the nftables chains depend on. That is the
+    /// direction, the rule groups, and for each peer set whether it is empty and whether its keys
+    /// include ports.
     fn cache_key(&self, direction: Direction, list: &Rules) -> Vec<u8> {
         let mut key = vec![direction as u8];
         key.extend(list.groups.len().to_le_bytes());

@@ -12,8 +12,8 @@ use super::Policies;
 use crate::kernel::nftables::{Element, Field, Key, Rule, Set, SetKind, Step};
 use crate::kernel::octets;
 
-/// Specifies which packet fields hold the peer's address and the connection's server port. They
-/// differ between ingress and egress, and between requests and replies.
+/// Specifies which packet fields hold the peer's address and the connection's server port. The
+/// fields differ between ingress and egress, and between requests and replies.
 #[derive(Clone, Copy)]
 pub struct Layout {
     pub peer_is_source: bool,
@@ -55,8 +55,9 @@ pub fn allowing(policies: &Policies, list: &Rules, layout: Layout, sets: &mut Se
 }
 
 /// Classifies a peer set: 0 if it is empty, 1 if its keys include a port, and 2 otherwise.
-/// [`allowing`] produces the same rules as long as this value stays the same for every peer set. No
-/// rule refers to an empty set.
+///
+/// The rules that [`allowing`] builds depend only on this class, not on the set's members. An empty
+/// set has its own class, because no rule is built for it.
 pub fn shape(set: &Set) -> u8 {
     match set.key {
         _ if set.elements.is_empty() => 0,
@@ -75,9 +76,11 @@ impl Layout {
 }
 
 impl Lookup {
-    /// Returns the alternative matches for packets whose peer is in the set and whose port is in
-    /// `ports`. Returns no matches for an empty set, so a single-stack cluster has no rules for the
-    /// other IP family.
+    /// Builds the nftables matches for packets whose peer is in the set and whose port is in
+    /// `ports`. A packet needs to satisfy only one of the returned lists.
+    ///
+    /// An empty set gives no matches, so a single-stack cluster has no rules for the other IP
+    /// family.
     fn matches(self, ports: &[PortRange], layout: Layout, sets: &mut Sets) -> Vec<Vec<Step>> {
         let Self { is_ipv6, set } = self;
         if set.elements.is_empty() {
@@ -109,8 +112,10 @@ fn protocol(range: &PortRange) -> Option<Step> {
 }
 
 /// Returns one list of nftables steps for each port range. A packet is allowed if it matches any of
-/// the lists. An invalid range is skipped, so it matches nothing, whereas an empty `ports` matches
-/// every packet.
+/// the lists.
+///
+/// If `ports` is empty, the result matches every packet. An invalid range is skipped, so it matches
+/// nothing.
 fn port_matches(ports: &[PortRange], port: Field) -> Vec<Vec<Step>> {
     let steps = |range: &PortRange| {
         let (first, last) = (range.first.try_into().ok()?, range.last.try_into().ok()?);

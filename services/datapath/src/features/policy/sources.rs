@@ -60,8 +60,8 @@ fn frame_rules(interface: &Interface) -> Vec<Rule> {
             ]));
         }
     }
-    // If the pod has egress rules, accept only packets that the kernel has routed. Other packets,
-    // such as those from packet sockets, have not passed those rules.
+    // If the pod has egress rules, accept only packets that the kernel has routed. A packet without
+    // a route, such as one from a packet socket, has never been checked against those rules.
     let is_routed = Some(Step::HasRoute).filter(|_| interface.has_egress_rules);
     for (kind, is_own) in own {
         let steps = [frame(kind), is_own].into_iter().chain(is_routed.clone());

@@ -23,15 +23,17 @@ use crate::kernel::nftables::{
 use crate::kernel::{FAST_MARK, octets};
 use crate::pods::netfilter::{INVALID, LOCAL, REPLY, UNTRACKED};
 
-/// The priority of the policy's forward chain. It must run before the iptables `filter` table at
-/// priority 0, or another policy controller could reject a denied connection before Berth records
-/// it. It also avoids -1 and 1, where Berth records the packets that a firewall drops.
+/// The priority of the policy table's forward chain.
+///
+/// The chain must run before the iptables `filter` table at priority 0. Otherwise another policy
+/// controller could reject a denied connection before Berth records it. The priorities -1 and 1 are
+/// avoided too, because Berth uses them to record the packets that a firewall drops.
 const FORWARD_PRIORITY: i32 = -3;
 /// The priority of the policy's input chain. It runs after IPVS, which intercepts packets for
 /// Services at the input hook.
 const INPUT_PRIORITY: i32 = 110;
-/// The priority of the policy's output chain. It runs before IPVS rewrites the source of a local
-/// backend's replies to the Service's address.
+/// The priority of the policy table's output chain. The chain runs before IPVS, which replaces the
+/// source address of a local backend's replies with the Service's address.
 const OUTPUT_PRIORITY: i32 = -110;
 /// The conntrack state bit for packets that are related to an existing connection, such as ICMP
 /// errors.
@@ -52,17 +54,18 @@ pub enum Place {
     Pod,
 }
 
-/// An interface that leads to one pod, with that pod's policy rules. Rules are attached to
-/// interfaces instead of addresses. They therefore apply to any source address, and a pod that
-/// later reuses an address does not inherit them.
+/// An interface that leads to one pod, with that pod's policy rules.
+///
+/// Rules are attached to interfaces instead of addresses. So they apply whichever source address
+/// the pod uses, and a pod that later reuses an address does not inherit them.
 pub struct Link<'a> {
     pub name: String,
     pub addresses: Vec<IpAddr>,
     pub isolation: Isolation<'a>,
 }
 
-/// One of the four classes of a pod's packets: the requests or the replies of its ingress or egress
-/// connections.
+/// A class of a pod's packets. There are four classes: the requests and the replies of ingress
+/// connections, and the same for egress connections.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Flow {
     direction: Direction,
@@ -117,9 +120,9 @@ impl Policies {
             builder.add_refusals(links);
             chains = builder.hooks();
         } else if !links.is_empty() {
-            // No pod is isolated, but add an unused chain whose rule makes the kernel enable
-            // connection tracking. A policy that is added later needs conntrack to tell replies
-            // from requests.
+            // No pod is isolated yet, but a policy that is added later will need conntrack to tell
+            // replies from requests. So add an unused chain whose rule makes the kernel enable
+            // connection tracking now.
             let tracking = Rule::from([is_reply(), Step::Return]);
             chains.push(Chain::regular("tracking", vec![tracking]));
         }
@@ -262,9 +265,11 @@ impl Builder<'_> {
         self.sets.insert(set.name.clone(), set);
     }
 
-    /// Adds the chains that handle packets that no policy rule allowed. They let through the
-    /// traffic that is always allowed, and record and deny the rest. Checking for that traffic last
-    /// adds no cost for packets that a rule allows.
+    /// Adds the chains that handle a packet after all policy rules have failed to match it. These
+    /// chains let through traffic that is always allowed, such as ICMP errors. They record and deny
+    /// everything else.
+    ///
+    /// Because these checks come last, they do not slow down packets that a rule allows.
     fn add_refusals(&mut self, links: &[Link<'_>]) {
         for (name, is_ipv6) in OWN_ADDRESSES.into_iter().zip([false, true]) {
             let pairs = links.iter().flat_map(|link| {

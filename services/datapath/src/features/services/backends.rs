@@ -1,5 +1,5 @@
-//! Stores the backends of each Service frontend in an eBPF map. Each backend occupies a numbered
-//! slot, and each map entry (a page) holds several slots.
+//! Stores the backends of each Service frontend (an address and port of a Service) in an eBPF map.
+//! Each backend occupies a numbered slot. Each map entry is called a page, and holds several slots.
 
 use std::fs;
 use std::net::SocketAddr;

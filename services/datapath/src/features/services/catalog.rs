@@ -1,9 +1,9 @@
-//! Stores the Service and EndpointSlice data received from the servers, and the frontends and
-//! backends computed from it. An update recomputes only the Services that it affects. This module
-//! does no I/O.
+//! Stores the Services and EndpointSlices that the servers send. From them it computes each
+//! frontend (an address and port of a Service) and its backends. An update recomputes only the
+//! Services that it affects. This module does no I/O.
 //!
-//! Values that a new snapshot leaves unchanged are not reallocated, so a restart of the servers
-//! does not fragment the heap.
+//! When the servers restart, they send a full snapshot again. Values that have not changed are not
+//! reallocated, so this does not fragment the heap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -36,8 +36,9 @@ pub struct Catalog {
     claims_of_service: BTreeMap<Name, Vec<(Frontend, Kind)>>,
     /// The names of the pods that have opted out of socket-level Service translation.
     pub opt_outs: BTreeSet<String>,
-    /// The UIDs of the pods for which `opt_outs` is known to be complete. It is `None` if the
-    /// server is an older release that does not send them.
+    /// The UIDs of the pods that the servers have already checked for an opt-out. If such a pod is
+    /// missing from `opt_outs`, it has not opted out. This is `None` if the server runs an older
+    /// release that does not send the UIDs.
     pub scheduled: Option<BTreeSet<String>>,
     pub has_snapshot: bool,
 }
@@ -50,8 +51,8 @@ struct PackedTarget {
     keeps_source: bool,
 }
 
-/// The Services and EndpointSlices that existed before a snapshot began, and that the snapshot has
-/// not listed so far. Any that remain at its end are deleted.
+/// The Services and EndpointSlices that the node knew before a new snapshot began, and that have
+/// not appeared in the snapshot yet. Any that are still here when the snapshot ends are deleted.
 #[derive(Default)]
 struct Unlisted {
     services: BTreeSet<Name>,
@@ -78,8 +79,8 @@ impl Catalog {
         catalog
     }
 
-    /// Applies a batch of Service updates that ends with one marked `synced`, and returns what
-    /// changed.
+    /// Applies a batch of Service updates, and returns what changed. The last update in the batch
+    /// must be marked `synced`.
     pub fn apply(&mut self, updates: impl IntoIterator<Item = ServiceUpdate>) -> Changes {
         let (mut changes, mut touched) = (Changes::default(), BTreeSet::new());
         let mut unlisted = Unlisted::default();

@@ -20,12 +20,15 @@ impl ClusterIps {
         self.0.get(&Endpoint::of_frontend(frontend)).is_some()
     }
 
-    /// Lists the frontend in the map if it is a TCP cluster IP without session affinity whose
-    /// backends are all pods, and removes it otherwise.
+    /// Adds the frontend (a Service's address and port) to the map if it qualifies, and removes it
+    /// otherwise. To qualify, it must be a TCP cluster IP without session affinity, and all its
+    /// backends must be pods.
     ///
     /// UDP is excluded because only kube-proxy can move a UDP flow to another backend without an
-    /// error. Session affinity is excluded because kube-proxy handles some of a Service's
-    /// connections in any case, so it must handle all of them.
+    /// error.
+    ///
+    /// Session affinity is excluded because kube-proxy always handles some of a Service's
+    /// connections. To keep a client on one backend, kube-proxy must then handle all of them.
     pub fn set(&mut self, frontend: Frontend, target: Option<&Target>) -> Result<(), Error> {
         let is_plain = |one: &Target| {
             one.keeps_source && one.affinity_seconds == 0 && !one.backends.is_empty()

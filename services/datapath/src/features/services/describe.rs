@@ -18,8 +18,8 @@ pub fn is_in_use(bpf_dir: &Path) -> bool {
 }
 
 /// Returns a report on the Services that this node translates, their backends, and the pods that
-/// use the translation. They are listed individually if `lists_all` is true, and only counted
-/// otherwise. This works without a running agent.
+/// use the translation. If `lists_all` is false, the report only counts these instead of listing
+/// them. This works without a running agent.
 pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
     if !is_in_use(bpf_dir) {
         return Ok("Services: all are left to kube-proxy on this node.\n".into());
@@ -78,8 +78,8 @@ struct Limits {
 }
 
 impl Limits {
-    /// Reads the restrictions from the pinned maps. Returns `None` if the node has no kube-proxy,
-    /// or if an older release without these maps pinned them.
+    /// Reads the restrictions from the pinned eBPF maps. Returns `None` if the node has no
+    /// kube-proxy. Also returns `None` if the maps are missing, as they are with an older release.
     fn read(folder: &Path) -> Option<Self> {
         let (plain, unrouted) = (
             PLAIN_PODS.open(folder).ok()?,

@@ -31,9 +31,9 @@ const DIVERTING: [&str; 7] = [
 /// briefly holds both the old and the new entries.
 const DESTINATIONS_MAX: usize = 2_048;
 
-/// The intercepted destinations that were last found in each of three sources: the node's local
-/// addresses, nftables, and iptables-legacy. If reading a source fails, its previous result is
-/// kept.
+/// The destinations that something on the node may intercept, as last read. There is one list for
+/// each source of information: the node's local addresses, nftables, and iptables-legacy. If
+/// reading a source fails, its previous list is kept.
 #[derive(Debug, Default)]
 pub struct Diversions([Vec<Destination>; 3]);
 
@@ -94,9 +94,11 @@ fn in_routing(ipvs: Option<u32>) -> Result<Vec<Destination>, Error> {
         .collect())
 }
 
-/// Returns true if IPVS uses a scheduler other than round robin. Berth's random choice of backend
-/// can replace round robin, but not source hashing or least connections. Checking the first Service
-/// is enough, because kube-proxy uses the same scheduler for all.
+/// Returns true if IPVS uses a scheduler other than round robin.
+///
+/// Berth picks backends at random. That can stand in for round robin, but not for source hashing or
+/// least connections. Only the first Service is checked, because kube-proxy uses the same scheduler
+/// for all Services.
 fn has_other_scheduler(servers: impl BufRead) -> bool {
     let first = servers
         .lines()
@@ -129,8 +131,11 @@ fn in_rules(
     Ok(found)
 }
 
-/// Follows a base chain and the chains that it jumps to. Returns the destinations that their rules
-/// redirect, or that they would treat differently from a backend's address.
+/// Walks through a base chain and the chains that it jumps to, and returns the destinations that
+/// must not be translated at the socket.
+///
+/// A destination is returned if a rule redirects it. It is also returned if a rule matches it,
+/// because that rule would no longer match once the Service's address is replaced with a backend's.
 fn follow(base: &BaseChain, is_ipv6: bool, chains: &mut Chains) -> io::Result<Vec<Destination>> {
     let mut pending = vec![(base.name.clone(), None)];
     let mut seen = BTreeSet::new();

@@ -42,8 +42,8 @@ impl Services {
 }
 
 impl Expiry {
-    /// Reads the deadline from the pinned eBPF map. An older release does not have this map, so its
-    /// translation is reported as never expiring.
+    /// Reads the deadline from the pinned eBPF map. If the map is missing, as it is with an older
+    /// release, the result never expires.
     pub fn load(folder: &Path) -> Self {
         EXPIRY.read(folder).unwrap_or_default()
     }

@@ -32,23 +32,28 @@ const HOOKS: [&str; 10] = [
     "connect6",
 ];
 /// The only program whose attachment is not pinned, so the kernel detaches it when the agent exits.
-/// On a node with kube-proxy, only sockets that this program has seen are translated, so new
-/// sockets then fall back to kube-proxy.
+///
+/// On a node with kube-proxy, a socket is translated only if this program ran when the socket was
+/// created. So once the agent has exited, all new sockets fall back to kube-proxy.
 const UNPINNED_HOOK: &str = "sock_create";
 const LRU_MAPS: [&str; 4] = ["affinities", "udp_flows", "udp_replies", "udp_connections"];
 
-/// Returns the capacity of each LRU map. It is smaller on a node with kube-proxy, because LRU maps
-/// allocate all their memory up front, and only pods that cannot reach kube-proxy use them there.
-/// Each CPU also keeps up to 128 free entries in reserve.
+/// Returns the capacity of each LRU map. An LRU map allocates all its memory up front, so the
+/// capacity should not be larger than needed.
+///
+/// It is smaller on a node with kube-proxy, where only the pods that cannot reach kube-proxy use
+/// these maps. The result includes 128 extra entries per CPU, which the kernel may keep in reserve.
 fn lru_entries(has_kube_proxy: bool) -> u32 {
     let processors = aya::util::nr_cpus().unwrap_or(256) as u32;
     let usable = if has_kube_proxy { 4_096 } else { 32_768 };
     usable + 128 * processors
 }
 
-/// Loads the Service programs and attaches them to `cgroup`. Each one is attached before its
-/// predecessor is detached, and uses the same maps, so translation is not interrupted. Returns the
-/// one attachment that is not pinned, which the caller must keep alive.
+/// Loads the Service programs and attaches them to `cgroup`. Returns the one attachment that is not
+/// pinned, which the caller must keep alive.
+///
+/// Translation is not interrupted. Each new program is attached before the old one is detached, and
+/// both use the same maps.
 pub fn attach(folder: &Path, cgroup: &Path, has_kube_proxy: bool) -> Result<FdLink, Error> {
     let cgroup = open_cgroup(cgroup)?;
     let mut object = load(folder, has_kube_proxy)?;
@@ -83,8 +88,9 @@ pub fn attach(folder: &Path, cgroup: &Path, has_kube_proxy: bool) -> Result<FdLi
     attach(UNPINNED_HOOK)
 }
 
-/// Loads the Service programs, first with the helper `bpf_set_retval` and then without it. Support
-/// is detected by trying instead of by kernel version, because vendors backport helpers.
+/// Loads the Service programs. It first tries the variant that uses the eBPF helper
+/// `bpf_set_retval`, and falls back to the variant without it. The kernel version would not show
+/// whether the helper exists, because vendors backport helpers.
 fn load(folder: &Path, has_kube_proxy: bool) -> Result<Object, Error> {
     let now = clock_gettime(ClockId::Boottime);
     let load_id = (now.tv_sec * 1_000 + now.tv_nsec / 1_000_000) as u32;
@@ -131,8 +137,8 @@ fn open_cgroup(path: &Path) -> Result<File, Error> {
 }
 
 fn link(program: &mut Program, cgroup: &File) -> Result<FdLink, ProgramError> {
-    // `Single` just means that no attach flag is passed, as BPF links require. A link always
-    // coexists with the programs of other tools.
+    // Despite its name, `Single` does not exclude other tools' programs. It only means that no
+    // attach flag is passed, which BPF links require. A link always coexists with other programs.
     let link = if let Program::CgroupSock(program) = program {
         let id = program.attach(cgroup, CgroupAttachMode::Single)?;
         FdLink::try_from(program.take_link(id)?)
