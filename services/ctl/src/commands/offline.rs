@@ -1,5 +1,5 @@
-//! Delegates commands to the `berthd` binary if they must read or write a server's data directory,
-//! which berthctl cannot do itself.
+//! Hands a command over to the `berthd` binary. This is needed for commands that read or write a
+//! server's data directory, which berthctl cannot do itself.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;

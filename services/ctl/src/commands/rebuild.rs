@@ -2,11 +2,12 @@
 //! Kubernetes, from a backup or from the data of the last surviving server.
 //!
 //! Both commands stop the servers and set their volumes aside. They then run `berthd` to write a
-//! new cluster into a new volume for the first server, and start the other servers empty. No data
-//! is deleted or overwritten.
+//! new cluster into a new volume for the first server. The other servers start empty. No data is
+//! deleted or overwritten.
 //!
-//! Every step can be repeated until the first server starts. An annotation on the StatefulSet
-//! records when that point has been passed.
+//! If a command is interrupted, the user runs it again. Until the first server starts, every step
+//! can safely be repeated. An annotation on the StatefulSet tells a later run whether that point
+//! has been passed.
 
 mod copy;
 mod lock;
@@ -72,8 +73,8 @@ struct Source {
     node: Option<String>,
     /// For a recovery, the volume or directory that holds the surviving server's data.
     survivor: Option<String>,
-    /// True if the user wants to keep the source's claims and settings, even if the copy stored in
-    /// Kubernetes is newer.
+    /// True if the new cluster should use the claims and settings from this source. Otherwise, the
+    /// operator's copy of them in Kubernetes is applied on top if it is newer.
     ignores_copy: bool,
 }
 
@@ -107,8 +108,11 @@ impl Options {
         }
     }
 
-    /// Returns an error unless `--yes` was given or the user agrees. Reading the data of servers
-    /// that have a leader causes an outage, so even `--plan` must ask.
+    /// Asks the user for permission to stop servers that are still working. Returns an error unless
+    /// the user agrees or passed `--yes`.
+    ///
+    /// The servers' data can only be read while they are stopped, which causes an outage. So we
+    /// must ask even for `--plan`.
     fn agree_to_stop_working_servers(&self) -> Result<(), Error> {
         let question = "The servers are working. Stop them, so that their data can be read and a \
                         recovery planned? Pods with static addresses cannot start meanwhile.";

@@ -44,7 +44,8 @@ pub struct Register {
         requires = "identity"
     )]
     pool: Option<String>,
-    /// How many warm addresses the node keeps ready for new pods, per IP family [default: 0]
+    /// How many warm (pre-allocated) addresses the node keeps ready for new pods, per IP family
+    /// [default: 0]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
     warm_target: Option<u32>,
     #[command(flatten)]

@@ -49,8 +49,8 @@ pub struct Check {
 // === impl Check ===
 
 impl Check {
-    /// Reads the plan file and has any server validate it. If no server is reachable, the plan is
-    /// validated locally.
+    /// Reads the plan file and sends it to a server for validation. If no server is reachable, the
+    /// plan is validated locally.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let path = self.file;
         let text = match text_file(&path) {

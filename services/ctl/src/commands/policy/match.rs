@@ -15,7 +15,7 @@ use berthctl_common::session::Session;
 pub struct Match {
     /// An existing pod, as NAMESPACE/NAME
     pod: PodName,
-    /// The Kubernetes cluster, if this Berth serves several
+    /// The name of the Kubernetes cluster, if this Berth installation serves several
     #[arg(long, value_name = "NAME", default_value = "default")]
     cluster: String,
 }

@@ -52,17 +52,18 @@ pub struct Set {
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     priority: Option<i32>,
     /// A vSwitch to take addresses from; may be repeated. Give at least one for each zone where the
-    /// pods run. On a cloud, one that no pool lists is closed to other pods [default: any vSwitch
-    /// in the node's zone]
+    /// pods run. On a cloud, if no node pool lists the vSwitch, other pods cannot use it [default:
+    /// any vSwitch in the node's zone]
     #[arg(long = "vswitch", value_name = "NAME")]
     vswitches: Vec<String>,
     /// How to choose among a zone's vSwitches: in the given order, at random, or the one with the
     /// most free addresses [default: ordered]
     #[arg(long, value_parser = ["ordered", "random", "most-free"])]
     choice: Option<String>,
-    /// A security group for the pods' ENIs; may be repeated. A pod gets an exclusive ENI or a trunk
-    /// member with these groups, or on a shared node an ENI that only pods with the same vSwitch
-    /// and groups share [default: those of the node's pool]
+    /// A security group for the pods' ENIs; may be repeated. A pod gets its own ENI with these
+    /// groups: an exclusive ENI or a trunk member. On a node with shared ENIs, it shares an ENI
+    /// only with pods that have the same vSwitch and groups [default: the groups of the node's
+    /// pool]
     #[arg(long = "security-group", value_name = "ID")]
     security_groups: Vec<String>,
     /// The kind of ENI for the pods: "default" follows the node's pool, "eni" is a dedicated ENI on

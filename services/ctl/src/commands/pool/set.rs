@@ -28,8 +28,9 @@ A blocked ENI gets no new pods, and is deleted once its pods are gone.";
 /// The default for `--max-idle` in a new pool: the maximum number of warm (pre-allocated) addresses
 /// per node.
 const MAX_IDLE: u32 = 10;
-/// The default for `--max-idle` in a new pool with exclusive ENIs. It is lower, because each warm
-/// (pre-allocated) address there uses up a whole ENI of the cloud account's quota.
+/// The default for `--max-idle` in a new pool whose pods each have their own ENI. It is lower than
+/// `MAX_IDLE`, because each warm (pre-allocated) address in such a pool needs a whole ENI. Those
+/// ENIs count against the cloud account's quota.
 const MAX_IDLE_EXCLUSIVE: u32 = 1;
 
 /// Create or change a node pool: a group of nodes whose pods get addresses from cloud network
@@ -42,8 +43,8 @@ pub struct Set {
     /// How pods use ENIs [default: trunk]
     #[arg(long, value_enum)]
     mode: Option<Mode>,
-    /// A vSwitch to take addresses from, created with --cloud-id; may be repeated. Give at least
-    /// one for each zone that has nodes. Required for a new pool
+    /// A vSwitch to take addresses from; may be repeated. It must have been created with
+    /// --cloud-id. Give at least one for each zone that has nodes. Required for a new pool
     #[arg(long = "vswitch", value_name = "NAME")]
     vswitches: Vec<String>,
     /// Stop taking new addresses from this vSwitch of the pool; may be repeated
@@ -57,7 +58,8 @@ pub struct Set {
     /// node's instance]
     #[arg(long = "security-group", value_name = "ID")]
     security_groups: Vec<String>,
-    /// The minimum number of warm addresses on each node, per IP family [default: 0]
+    /// The minimum number of warm (pre-allocated, unused) addresses on each node, per IP family
+    /// [default: 0]
     #[arg(long, value_name = "COUNT")]
     min_idle: Option<u32>,
     /// The maximum number of warm addresses on each node, per IP family [default: 10, or 1 on
@@ -68,8 +70,8 @@ pub struct Set {
     /// --max-idle [default: 0]
     #[arg(long, value_name = "COUNT")]
     warm_up: Option<u32>,
-    /// Release warm addresses above --min-idle after they have been idle this long, such as 10m.
-    /// With 0s, only those above --max-idle are released
+    /// Release a warm address after it has been idle this long, such as 10m, but keep at least
+    /// --min-idle. With 0s, only the addresses above --max-idle are released
     #[arg(long, value_name = "TIME", value_parser = time::parse_distance)]
     reclaim_after: Option<Duration>,
     /// How many idle addresses to release in one batch [default: all]
@@ -78,8 +80,8 @@ pub struct Set {
     /// The time between two batches of released addresses, such as 1m
     #[arg(long, value_name = "TIME", value_parser = time::parse_distance)]
     reclaim_every: Option<Duration>,
-    /// A tag that the pool's ENIs must have; may be repeated. Berth adds it to new ENIs and ignores
-    /// ENIs without it, so tag the existing ones first
+    /// A tag that the pool's ENIs must have; may be repeated. Berth adds the tag to new ENIs, and
+    /// ignores ENIs that lack it, so tag the existing ENIs first
     #[arg(long = "eni-tag", value_name = "KEY=VALUE", value_parser = tag)]
     eni_tags: Vec<Option<(String, String)>>,
     /// Connect pods on shared ENIs with ipvlan instead of veth; not available on exclusive nodes

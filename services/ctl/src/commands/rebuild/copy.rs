@@ -1,5 +1,5 @@
-//! Gives a restore or recovery access to the copy of the claims and settings that the operator
-//! stores in Kubernetes. The servers' pods mount this copy.
+//! The operator keeps a copy of Berth's claims and settings in Kubernetes, and the servers' pods
+//! mount it. This module lets a restore or recovery use that copy.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use berth_conventions::rebuild::{COPY, CURRENT, PREVIOUS};
@@ -16,11 +16,11 @@ use berthctl_common::error::Error;
 /// Kubernetes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum CopyUse {
-    /// Apply it on top of the backup, if it is newer
+    /// Apply the copy on top of the backup, if the copy is newer
     Apply,
-    /// Go back to the backup's claims and settings
+    /// Ignore the copy, and go back to the backup's claims and settings
     Ignore,
-    /// Use no backup, and lose the history
+    /// Restore from the copy alone, without a backup; the history is lost
     Only,
 }
 
@@ -29,16 +29,17 @@ fn current(servers: &Servers) -> Result<Option<Value>, Error> {
     Ok(map["binaryData"].get(CURRENT).cloned())
 }
 
-/// Returns the identity of the Berth installation that the copy in Kubernetes belongs to, or `None`
-/// if there is no readable copy.
+/// Reads the operator's copy of the claims and settings, and returns the identity of the Berth
+/// installation that it belongs to. Returns `None` if Kubernetes has no readable copy.
 pub fn lineage(servers: &Servers) -> Result<Option<Lineage>, Error> {
     let bytes = current(servers)?.and_then(|text| BASE64_STANDARD.decode(text.as_str()?).ok());
     let position = bytes.and_then(|bytes| LedgerCopy::decode(&bytes[..]).ok()?.position);
     Ok(position.map(Lineage::from))
 }
 
-/// Returns the `--copy` flag that makes `berthd` apply the copy in Kubernetes. Returns `None` if
-/// there is no copy, or the servers' release does not support one.
+/// Returns the `--copy` flag, which makes `berthd` apply the operator's copy of the claims and
+/// settings. Returns `None` if Kubernetes has no copy, or if the servers' release does not support
+/// one.
 pub fn flag(servers: &Servers) -> Result<Option<String>, Error> {
     let Some(folder) = servers.variable("BERTH_COPY_DIR") else {
         return Ok(None);
@@ -46,8 +47,10 @@ pub fn flag(servers: &Servers) -> Result<Option<String>, Error> {
     Ok(current(servers)?.map(|_| format!("--copy={folder}")))
 }
 
-/// Moves the current copy to the ConfigMap's "previous" key. Otherwise the operator would refuse to
-/// overwrite it with data from the restored ledger, which is older.
+/// Moves the operator's copy of the claims and settings to the ConfigMap's "previous" key.
+///
+/// The restored ledger is older than that copy, and the operator never overwrites a copy with older
+/// data. Moving the copy away lets the operator write a new one.
 pub fn set_aside(servers: &Servers) -> Result<(), Error> {
     let Some(copy) = current(servers)? else {
         return Ok(());

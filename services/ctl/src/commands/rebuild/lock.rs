@@ -8,8 +8,8 @@ use serde_json::json;
 use super::servers::Servers;
 use berthctl_common::error::Error;
 
-/// Acquires the rebuild lock. Fails if the operator holds it, but takes it over from an interrupted
-/// run of berthctl.
+/// Acquires the rebuild lock. Fails if the operator holds the lock. If a user holds it, we assume
+/// that an earlier run of berthctl was interrupted, and take the lock over.
 pub fn take(servers: &Servers) -> Result<(), Error> {
     match servers.get("configmaps", LOCK)? {
         Some(lock) if lock["data"][HOLDER] == OPERATOR => Err(Error::with_remedy(

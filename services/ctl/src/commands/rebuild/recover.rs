@@ -17,13 +17,13 @@ use berthctl_common::output::view::rebuild::{Dismissed, Plan};
 
 const RESTORE: &str = "restore a backup with `kubectl berth restore`";
 
-/// What to do with another ledger that the operator has found on the nodes, such as that of an
+/// What to do if the operator has found a second ledger on the nodes, for example one left by an
 /// earlier installation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum OtherLedger {
-    /// Go on with its claims and history, in place of the present ledger
+    /// Continue with that ledger's claims and history, in place of the present ledger
     Continue,
-    /// Go on without it; its folders stay on the nodes
+    /// Continue without that ledger; its folders stay on the nodes
     Dismiss,
 }
 
@@ -81,9 +81,12 @@ pub async fn run(
             options.start(&servers, connection).await
         }
         unchanged => {
-            // Restart the servers unchanged, unless an interrupted run has already chosen the
-            // source data. In that case their PersistentVolumeClaims may be gone, and the
-            // StatefulSet's annotation must keep that choice.
+            // The user only wanted a plan or declined it, or planning failed. So restart the
+            // servers with their data unchanged.
+            //
+            // Do not restart them if an interrupted run has already chosen the data to recover
+            // from. That run may have deleted their PersistentVolumeClaims, and the StatefulSet's
+            // annotation must keep its choice.
             if chosen.is_none() {
                 note("restarting the servers with their data unchanged");
                 servers.scale(servers.replicas, None)?;
@@ -139,8 +142,8 @@ fn plan(
         let lineage = copy::lineage(servers)?.filter(|_| !is_other_ledger);
         let mut candidates = Vec::from_iter(survivors.iter().map(|found| found.candidate.clone()));
         let best = best(&survivors, &choose(&candidates, lineage.as_ref()))?;
-        // Compare with the backups only if the chosen data could be far behind them. That is only
-        // possible for a server that had left the cluster or was still joining it.
+        // Also look for backups if the chosen server's data could be much older than they are. That
+        // can only happen if the server had left the cluster or was still joining it.
         if lineage.is_some() && !(best.is_in_use && best.candidate.summary.has_whole_history) {
             candidates.extend(restore::backups_beside_recovery(servers));
         }

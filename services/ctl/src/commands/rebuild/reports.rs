@@ -1,5 +1,7 @@
-//! Waits for the nodes to report their pods to the rebuilt cluster. It never confirms on a node's
-//! behalf, because only the leader or a user may decide that a node is dead.
+//! Waits for the nodes to report their pods to the rebuilt cluster.
+//!
+//! If a node does not report, this module never declares it dead. Only the leader or a user may
+//! decide that.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -48,8 +50,9 @@ pub async fn wait(
             Err(error) if is_late => return Err(error),
             Err(error) => {
                 error.unless_passing()?;
-                // Reconnect, because the leader may have no port-forward. A port-forward ends when
-                // its server stops, and one that was slow to open is skipped.
+                // Reconnect, because we may have no port-forward to the leader. That happens if the
+                // leader's server has restarted, or if its port-forward was too slow to open and we
+                // skipped it.
                 if let Ok(reopened) = connect(servers, connection) {
                     tunnelled = reopened;
                 }
@@ -57,9 +60,10 @@ pub async fn wait(
         }
         tokio::time::sleep(POLL_EVERY).await;
     };
-    // Confirm that there are no unknown nodes only once every reachable Node has reported. A
-    // running Node that has not reported may be a new machine under an old name, which the recovery
-    // only waits for as an unknown node.
+    // Wait until every reachable Node has reported before we confirm that there are no unknown
+    // nodes. A Node that has not reported may be a new machine that reuses an old node's name. The
+    // recovery treats such a machine as unknown, so our confirmation would stop it from waiting for
+    // that machine.
     if !is_more_to_come
         && can_confirm(&state)
         && (options.confirm_unknown_nodes || (!options.yes && ask(QUESTION)?))
@@ -161,9 +165,11 @@ fn compare(
     (state, is_more_to_come)
 }
 
-/// Returns true if it is safe to confirm that there are no unknown nodes. Every Kubernetes Node
-/// must have registered first, because until then only that pending confirmation makes the recovery
-/// wait for a Node that joined after the backup.
+/// Returns true if it is safe to confirm to the servers that there are no unknown nodes.
+///
+/// The backup does not contain Nodes that joined later. The recovery waits for such Nodes only
+/// because our confirmation is still missing. So every Kubernetes Node must register before we
+/// confirm.
 fn can_confirm(state: &Rebuilt) -> bool {
     let recovery = state.status.recovery.as_ref();
     state.unregistered_nodes.is_empty() && recovery.is_some_and(|recovery| recovery.unknown_nodes)

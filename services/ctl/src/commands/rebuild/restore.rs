@@ -42,8 +42,8 @@ pub struct Restore {
     /// restored a backup
     #[arg(long)]
     force: bool,
-    /// What to do with Kubernetes' copy of the claims and settings [default: apply; with a working
-    /// leader, ignore]
+    /// What to do with the copy of the claims and settings that the operator keeps in Kubernetes
+    /// [default: apply, or ignore if the servers have a working leader]
     #[arg(long, value_enum, ignore_case = true, value_name = "USE")]
     copy: Option<CopyUse>,
     #[command(flatten)]
@@ -103,8 +103,9 @@ impl Restore {
     }
 
     fn plan(&self, servers: &Servers) -> Result<(Plan, Source), Error> {
-        // If the cluster still has a leader, ignore the copy in Kubernetes by default. Restoring
-        // over a working cluster is meant to undo its recent changes.
+        // If the cluster still has a leader, ignore the operator's copy of the claims and settings
+        // by default. A user who restores a working cluster wants to undo recent changes, and the
+        // copy would bring them back.
         let ignores_copy = self
             .copy
             .map_or(servers.have_leader(), |copy| copy == CopyUse::Ignore);
@@ -126,9 +127,10 @@ impl Restore {
             &candidates,
             copy::lineage(servers)?.filter(|_| !ignores_copy).as_ref(),
         );
-        // If no backup matches the copy's cluster IDs, choose among the backups anyway and let the
-        // user decide. The copy records only the cluster's first and last ID, so a backup with
-        // another ID may still belong to it.
+        // The operator's copy of the claims and settings records the first and the latest ID that
+        // this cluster has had. We prefer a backup with one of these IDs. If there is none, propose
+        // another backup and let the user decide, because the cluster may have had other IDs in
+        // between.
         let best = choice
             .source
             .or_else(|| choose(&candidates[..backups.len()], None).source);
@@ -293,8 +295,9 @@ impl Restore {
         };
         match (backups.iter().find(|backup| backup.name == *name), places) {
             (Some(backup), _) => Ok(backup.clone()),
-            // Accept a file that is not a scheduled backup, such as one from
-            // `berthctl snapshot save`, if there is only one place where it can be.
+            // The name is not among the scheduled backups, but it may be another file, such as one
+            // from `berthctl snapshot save`. Accept it if we searched only one place, because the
+            // file must then be there.
             (None, [node]) => Ok(Backup {
                 name: name.clone(),
                 node: node.clone(),
@@ -347,9 +350,9 @@ fn list(
     Ok(all)
 }
 
-/// Lists the scheduled backups, so that `recover` can mention any that are newer than the data it
-/// recovers from. Errors are only printed, because an unreachable backup store must not block a
-/// recovery.
+/// Lists the scheduled backups, so that `recover` can warn if one is newer than the surviving
+/// server's data. Errors are printed but not returned, because an unreachable backup store must not
+/// block a recovery.
 pub(super) fn backups_beside_recovery(servers: &Servers) -> Vec<Candidate> {
     let listed = location(servers).and_then(|location| {
         list(
@@ -371,8 +374,8 @@ pub(super) fn backups_beside_recovery(servers: &Servers) -> Vec<Candidate> {
     listed.iter().flatten().map(unusable).collect()
 }
 
-/// Lists the servers' data directories on the nodes, so that a restore can mention any that are
-/// newer than its backup.
+/// Lists the servers' data directories on the nodes, so that `restore` can warn if one is newer
+/// than the chosen backup.
 fn folders_beside_restore(servers: &Servers) -> Result<Vec<Candidate>, Error> {
     let folders = Published::read(servers)?.folders();
     let candidates = folders.iter().filter_map(|folder| {
