@@ -22,13 +22,15 @@ use crate::{
     Error, blocking_webhooks, cluster, remaining_enis, resources, servers, subnets, uninstall,
 };
 
-/// The name under which the servers know this operator's stream of Kubernetes state.
+/// The name that identifies this operator to the servers as the source of its reports about
+/// Kubernetes.
 const SOURCE: &str = "operator";
 
-/// Runs the operator until a signal stops it, which counts as success, or a fatal error occurs. Use
-/// a single-threaded tokio runtime and drop it right afterwards, so that an error cuts the stream
-/// to the servers. After a cut stream the servers wait for another operator, but after a cleanly
-/// closed one they do not.
+/// Runs the operator until a signal stops it, which counts as success, or a fatal error occurs.
+///
+/// Run this on a single-threaded tokio runtime, and drop the runtime as soon as it returns. After
+/// an error, that aborts the stream to the servers instead of closing it cleanly. The difference
+/// matters: the servers wait for another operator only if the stream was aborted.
 pub async fn run(arguments: &Arguments) -> Result<(), Error> {
     let runner = Runner::new();
     if let Some(address) = arguments.listen {
@@ -69,8 +71,9 @@ async fn compete(
             arguments.berth.own_files("--authority-for")?,
         )),
     };
-    // Create the client now, so that invalid options also stop a standby. If the operator issues
-    // its own certificate, the client can only be created later.
+    // Create the client for Berth's servers now, so that a standby operator also exits if its
+    // options are invalid. This is not possible if the operator issues its own certificate, because
+    // that certificate may not exist yet.
     let berth = certificates
         .is_none()
         .then(|| client(arguments))

@@ -65,8 +65,9 @@ impl Spec for IpClaimTemplate {
             "workload": row.workload, "vSwitch": row.vswitch, "slots": row.slot_count, "overflow": row.overflow,
             "releaseStrategy": row.policy, "securityGroupIDs": row.security_groups,
         });
-        // Omit these two fields when they are empty, so that the settings' digest still matches the
-        // one that older releases wrote.
+        // Omit these two fields when they are empty. The object's status stores a hash of
+        // `settings`, and older releases computed that hash without these fields. Leaving them out
+        // keeps the hash the same.
         if !row.addresses.is_empty() {
             settings["addresses"] = json!(row.addresses);
         }
@@ -101,8 +102,9 @@ impl Spec for IpClaimTemplate {
             update_mask: None,
             pod_labels: self.pod_labels()?.unwrap_or_default(),
         };
-        // When recreating a lost template, first set it with its former addresses. The slots keep
-        // those when the spec's own address list is applied next.
+        // If the ledger has lost the template, recreate it in two steps. First set it with the
+        // addresses that it had before. Then set it as the spec describes, which leaves the slots
+        // with those addresses.
         if let Some(addresses) = last {
             let former = SetClaimTemplateRequest {
                 addresses,
@@ -139,8 +141,9 @@ impl IpClaimTemplate {
         super::pod_networking::text("podSelector", &self.pod_selector)
     }
 
-    /// Returns the addresses in the object's status, if there are enough for all slots. They are
-    /// requested again if the ledger has lost the template.
+    /// Returns the addresses that the object's status lists, if there are enough of them for all
+    /// slots. If the ledger has lost the template, the operator requests these same addresses
+    /// again.
     fn last_addresses(&self, at: &Target) -> Option<Vec<String>> {
         let all: Vec<String> = texts(&at.status["addresses"]).map(str::to_owned).collect();
         let ipv6 = all.iter().filter(|address| address.contains(':')).count();

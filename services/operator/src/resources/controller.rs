@@ -1,9 +1,9 @@
 //! Applies the custom resources of one kind to the ledger, and reports the result in each object's
-//! status.
+//! status. Each object corresponds to one row in the ledger.
 //!
-//! Before an object changes its row (its entry in the ledger), the controller checks that the
-//! object is still current. A row is never deleted just because its object is missing, but only
-//! while the finalizer holds the deleted object.
+//! Before changing a row, the controller checks with the API server that it has the latest version
+//! of the object. It deletes a row only when it sees the object being deleted, while the finalizer
+//! still holds it. An object that is simply missing never causes a deletion.
 
 use std::collections::HashMap;
 use std::marker::PhantomData;
@@ -24,8 +24,8 @@ use super::tenants::hide_holder;
 use super::{Context, Kind};
 use crate::failure::Failure;
 
-/// The longest wait before retrying a change that the servers refused, in resync periods. Retries
-/// are spaced out because each one costs a raft entry.
+/// The longest wait before retrying a change that the servers refused, as a number of resync
+/// periods. Retries are spaced out because each one adds an entry to the raft log.
 const RETRY_RESYNCS: u32 = 6;
 /// The shortest wait before retrying an object that could not be applied or deleted.
 const RETRY_MIN: Duration = Duration::from_millis(250);
@@ -63,15 +63,18 @@ pub struct Round {
     /// Maps the name of each ledger row to the object that declares it. Deleted objects are not
     /// included.
     owners: HashMap<String, String>,
-    /// The error of a call that the servers did not answer. Once it is set, the remaining objects
-    /// fail immediately instead of each waiting for a timeout.
+    /// The error from an earlier call in this round that the servers did not answer. Once it is
+    /// set, the remaining objects fail immediately instead of each waiting for a timeout.
     outage: Option<Problem>,
 }
 
 impl Memory {
     /// Returns the delay before the next attempt, which is a quarter of the time that the object
-    /// has been waiting. It starts short because pods are waiting, and the obstacle is often
-    /// removed by the same Helm command.
+    /// has been waiting.
+    ///
+    /// The first delays are short because pods may be waiting for the object. Also, the cause of a
+    /// failure often disappears quickly, for example when the same Helm command changes another
+    /// object.
     pub fn pause(&self) -> Duration {
         let since = self.deleted_at.or(self.unapplied_at);
         since.map_or(Duration::MAX, |since| RETRY_MIN.max(since.elapsed() / 4))
@@ -114,13 +117,15 @@ impl<'a, S: Spec> Controller<'a, S> {
         let (ready, row) = match self.apply(object, memory).await {
             Ok(Some(applied)) => applied,
             Ok(None) => return Ok(()),
-            // Leave an up-to-date status alone while the servers are unreachable. An outage does
-            // not change the ledger, so rewriting every object would be pointless.
+            // If the servers are unreachable and the status already describes the current spec,
+            // leave it unchanged. An outage does not change the ledger, so there is no point in
+            // rewriting the status of every object.
             Err(problem) if problem.is_unavailable() && is_observed(object) => return Ok(()),
             Err(problem) => (problem.into(), None),
         };
-        // Add the finalizer only after the object is applied. Otherwise, deleting a refused object
-        // would delete the existing ledger row that it conflicted with.
+        // Add the finalizer only after the object has been applied. An object may be refused
+        // because it conflicts with an existing ledger row. If that object had the finalizer,
+        // deleting it would also delete the existing row.
         if ready.is_applied() {
             memory.unapplied_at = None;
             self.resources.set_finalizer(object, true).await?;
@@ -199,8 +204,9 @@ impl<'a, S: Spec> Controller<'a, S> {
             let ready = Ready::Unknown(Problem::new("Paused", message));
             return Ok(Some((ready, row)));
         }
-        // If the row of an applied object is missing from the ledger, retry in every round. A lost
-        // claim then gets its address back as soon as the address's cooling period ends.
+        // If an object was applied before but its row is missing from the ledger, retry in every
+        // round. A freed address cannot be reused until its cooling period ends. With these
+        // retries, a lost claim gets its address back as soon as that happens.
         let is_lost = at.is_owner && row.is_none();
         let has_same_inputs = row
             .iter()
@@ -250,8 +256,9 @@ impl<'a, S: Spec> Controller<'a, S> {
         Ok(Some((ready, row)))
     }
 
-    /// Warns if applying an already applied spec changed the ledger again. That means that the
-    /// ledger was edited outside Kubernetes, and the operator has just reverted the edit.
+    /// Warns if the operator has just reverted an edit that was made to the ledger outside
+    /// Kubernetes. It detects this when the spec had already been applied, but applying it again
+    /// changed the row.
     async fn report_revert(
         &self,
         object: &DynamicObject,
@@ -311,8 +318,9 @@ impl<'a, S: Spec> Controller<'a, S> {
         }
         match self.find(&spec, &at).await? {
             None => Ok(()),
-            // Do not attempt to delete a row that is in use. Even a refused deletion costs a raft
-            // entry, and takes a vSwitch's warm (pre-allocated) addresses away from the agents.
+            // Do not try to delete a row that is in use, because even a refused deletion has a
+            // cost. It adds an entry to the raft log. For a vSwitch, it also makes the agents give
+            // up the addresses that they have pre-allocated.
             Some(row) if row.is_used => Err(Problem::new(
                 "InUse",
                 "deletion is blocked, because pods still use its addresses; find them with `berthctl allocation list`, and delete them first",
@@ -342,9 +350,13 @@ impl<'a, S: Spec> Controller<'a, S> {
     }
 }
 
-/// Returns true if a refused spec should keep waiting until `until` before it is retried. Some
-/// refusals are retried without waiting: a missing dependency may arrive with the same
-/// `kubectl apply`, and a claim must take its address soon after a pod releases it.
+/// Returns true if the controller should wait until `until` before it retries a spec that the
+/// servers refused.
+///
+/// It does not wait in these cases:
+/// - Something that the spec refers to is missing. It may arrive with the same `kubectl apply`.
+/// - The servers were unavailable.
+/// - A claim's address is in use. The claim must take the address soon after the pod releases it.
 fn rests(kind: Kind, until: Instant, problem: &Problem) -> bool {
     let is_in_use = problem.reason.ends_with("InUse")
         && [Kind::CLAIM.name, Kind::CLAIM_TEMPLATE.name].contains(&kind.name);
@@ -361,14 +373,16 @@ pub(super) fn was_applied(object: &DynamicObject) -> bool {
     is_observed(object) && (ready["status"] == "True" || ready["reason"] == NO_NODE_CAN_SERVE)
 }
 
-/// Hashes a ledger row's settings for the object's status. The servers normalize values, so changes
-/// are detected by comparing the row with its previous digest instead of with the spec.
+/// Hashes a ledger row's settings. The hash is stored in the object's status, so that the
+/// controller can detect later changes to the row. Comparing the row with the spec would not work,
+/// because the servers normalize values.
 fn digest(row: Option<&Row>) -> String {
     hash(row.map(|row| &row.settings))
 }
 
-/// Returns true if the object has the pause annotation with any value except "false". Reading a
-/// value such as "yes" as not paused could delete a ledger row that the user meant to keep.
+/// Returns true if the object has the pause annotation with any value except "false". Unexpected
+/// values such as "yes" count as paused, because the opposite guess could delete a ledger row that
+/// the user meant to keep.
 pub fn is_paused(object: &DynamicObject) -> bool {
     let value = object.annotations().get(PAUSED);
     value.is_some_and(|value| !value.trim().eq_ignore_ascii_case("false"))

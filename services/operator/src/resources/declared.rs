@@ -19,8 +19,9 @@ use crate::objects::{Metadata, Name, Object};
 #[serde(from = "DynamicObject", bound = "S: Spec")]
 pub(super) struct Declared<S> {
     metadata: Metadata,
-    /// The report about the object. It is `None` for an object that the operator generated, so that
-    /// no pod waits for it.
+    /// The report about the object for the servers. The servers make pods wait for reported objects
+    /// that are not applied yet. Objects that the operator generated are never applied, so their
+    /// report is `None`.
     fact: Option<DeclaredFact>,
     spec: PhantomData<S>,
 }
@@ -39,8 +40,8 @@ fn state(object: &DynamicObject) -> DeclaredState {
     }
 }
 
-/// Wraps the report in a workload message, because older servers accept those but reject unknown
-/// message types.
+/// Wraps the report in a `WorkloadFact`. It has no message type of its own, because older servers
+/// would reject a type that they do not know.
 fn report(kind: &str, name: Name, fact: Option<DeclaredFact>) -> Report {
     Report::Workload(WorkloadFact {
         namespace: name.namespace,

@@ -1,5 +1,6 @@
-//! Writes the status of IPAMClaim objects. The servers create and delete the corresponding claims,
-//! based on the operator's reports. IPAMClaims that another IPAM plugin serves are not touched.
+//! Writes the status of IPAMClaim objects. The operator reports these objects to the servers, which
+//! create and delete the corresponding claims in Berth themselves. This module only writes the
+//! results back. It does not touch IPAMClaims that another IPAM plugin serves.
 
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
@@ -134,8 +135,9 @@ fn with_prefix(address: &str, cidrs: &[String; 2]) -> Option<String> {
     Some(format!("{address}/{}", subnet.prefix_len()))
 }
 
-/// Builds an IPAMClaim's new status. A refusal leaves `ips` unchanged, because the claim uses that
-/// field to request addresses. Conditions of other types are preserved.
+/// Builds an IPAMClaim's new status, and preserves conditions of other types. If the servers
+/// refused the claim, `status.ips` is left unchanged, because an IPAMClaim also uses that field to
+/// request specific addresses.
 fn status(before: &Value, outcome: &Outcome, now: Time) -> Value {
     let mut status = json!({"ips": before.get("ips").cloned().unwrap_or_else(|| json!([]))});
     let (word, reason, message) = match outcome {

@@ -1,9 +1,10 @@
 //! Handles the `VSwitch` fields that control masquerading and announcing the subnet to the outside
 //! network. This module does no I/O.
 //!
-//! A field that the object has never set keeps its value in the ledger. A field that is removed
-//! from the object is reset to its default, because otherwise a `helm rollback` would leave a
-//! subnet exposed. The object's status records which fields it has set.
+//! If the object has never set a field, the ledger keeps its own value for it. If the object set a
+//! field and no longer does, the field is reset to its default. Otherwise a subnet would stay
+//! exposed to the outside after a `helm rollback`. To tell these cases apart, the object's status
+//! records which fields it has set.
 
 use berth_proto::v1;
 use serde::Deserialize;
@@ -46,8 +47,8 @@ impl Outside {
             .collect()
     }
 
-    /// Converts the fields into the API message. Returns `None` if the object manages none of them,
-    /// so that the ledger keeps its values.
+    /// Converts the fields into the API message. Returns `None` if the object neither sets any of
+    /// them now nor has set them before. The ledger then keeps its current values.
     pub fn message(&self, status: &Value) -> Option<v1::Outside> {
         let text = |field: &Option<String>| field.as_deref().unwrap_or_default().trim().to_owned();
         (!self.paths(status).is_empty()).then(|| v1::Outside {
@@ -59,9 +60,9 @@ impl Outside {
         })
     }
 
-    /// Adds the ledger's current values to `row`, and lists in its status the fields that the
-    /// object manages. A field that was removed from the spec stays listed until the ledger has its
-    /// default value again.
+    /// Adds the ledger's current values of these fields (`found`) to `row`. It also lists the
+    /// fields that the object sets in `row.status`. A field that was removed from the spec stays on
+    /// that list until it has been reset to its default in the ledger.
     pub fn describe(&self, mut row: Row, found: &v1::Outside, status: &Value) -> Row {
         let (found, defaults) = (settings(found), settings(&v1::Outside::default()));
         let mut managed = Vec::new();
@@ -79,8 +80,9 @@ impl Outside {
     }
 }
 
-/// Returns true if the spec announces its subnet to the outside network. Such vSwitches are created
-/// last, because ordinary pods would use one while it is the only vSwitch.
+/// Returns true if the spec announces its subnet to the outside network. The controller creates
+/// such vSwitches last. If one were created first, it would briefly be the only vSwitch, and
+/// ordinary pods would get addresses from it.
 pub fn is_announced(spec: &Value) -> bool {
     let way = spec["announce"].as_str().unwrap_or_default().trim();
     !way.is_empty() && !way.eq_ignore_ascii_case("none")

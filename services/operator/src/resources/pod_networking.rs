@@ -126,8 +126,8 @@ impl Spec for PodNetworking {
 }
 
 impl PodNetworking {
-    /// Returns the spec's vSwitch options with each cloud id replaced by the vSwitch's name in
-    /// Berth. Objects copied from Terway use cloud ids.
+    /// Returns the names of the vSwitches that the spec lists. Objects copied from Terway list
+    /// cloud ids instead of names, so each such id is replaced by the vSwitch's name in Berth.
     async fn vswitches(&self, berth: &Client) -> Result<Vec<String>, Error> {
         let mut names = self.v_switch_options.clone();
         let mut pages = berth.pages(ListVSwitchesRequest::default());

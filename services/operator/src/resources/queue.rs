@@ -1,5 +1,5 @@
-//! Decides which custom resources of one kind to reconcile: those that have changed, those whose
-//! row (entry) in the ledger has changed, and those whose retry is due.
+//! Decides which custom resources of one kind to reconcile. An object is reconciled if it has
+//! changed, if its row in the ledger has changed, or if a retry is due.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::convert::Infallible;
@@ -34,8 +34,8 @@ pub struct Queue<'a, S> {
     versions: Versions,
     due: HashSet<String>,
     retries: UnboundedSender<ScheduleRequest<String>>,
-    /// Maps the name of each ledger row to the error, if Kubernetes failed to update one of its
-    /// objects.
+    /// The errors from failed updates of Kubernetes objects, keyed by the name of each object's
+    /// ledger row.
     failures: BTreeMap<String, String>,
 }
 
@@ -102,8 +102,10 @@ impl<'a, S: Spec> Queue<'a, S> {
         }
     }
 
-    /// Returns the pause until the next resync, given how long this round took. A slow round of
-    /// PodNetworkings lengthens it, because the leader scans all pods for each one's status.
+    /// Returns the pause until the next resync, given how long this round took.
+    ///
+    /// For PodNetworkings, a slow round makes the pause longer. Their resync is expensive, because
+    /// the leading server scans all pods to compute the status of each object.
     fn pause_after(&self, round: Duration) -> Duration {
         let usual = self.context.resync;
         if S::KIND.name == Kind::POD_NETWORKING.name && self.failures.is_empty() {
@@ -176,8 +178,9 @@ impl<'a, S: Spec> Queue<'a, S> {
 
     /// Reconciles the objects of all queued ledger rows.
     async fn work(&mut self) {
-        // Retry all unapplied vSwitches in the same round, so that those announced to the outside
-        // network are still created last.
+        // If any vSwitch is due, also retry all others that are not applied yet. The vSwitches that
+        // are announced to the outside network must be created last, and that order only holds
+        // within one round.
         if S::KIND.name == Kind::VSWITCH.name && !self.due.is_empty() {
             let waiting = self
                 .rows
@@ -196,9 +199,10 @@ impl<'a, S: Spec> Queue<'a, S> {
                     .map(|one| (row.clone(), one)),
             );
         }
-        // Sort by priority. If two objects declare the same row, the one that already owns it wins,
-        // and otherwise the older one. Deleted objects come last, so that a replacement can take
-        // over their row first.
+        // Sort the objects in the order in which they may take a ledger row. If two objects declare
+        // the same row, the one that already owns it comes first, and otherwise the older one.
+        // Deleted objects come last, so that a new object can take over the row before it is
+        // deleted.
         entries.sort_by_cached_key(|(_, Entry { object, .. })| {
             (
                 is_deleted(object),

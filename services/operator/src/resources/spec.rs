@@ -17,12 +17,13 @@ use super::{Context, Kind};
 use crate::chain;
 use crate::failure::{BAD_REQUEST, FORBIDDEN, Failure};
 
-/// The status field that holds a hash of the data that [`Spec::resolve`] read from other objects.
-/// When the hash changes, the object is applied again.
+/// The name of the status field that holds a hash of data from other objects, such as a password
+/// from a Secret. [`Spec::resolve`] reads that data. When the hash changes, the object is applied
+/// again.
 pub const INPUTS: &str = "inputs";
 
-/// The condition reason for an object that is applied to the ledger, but whose pods no node can
-/// serve.
+/// The reason in the `Ready` condition when an object has been applied, but no node can serve the
+/// pods that it selects.
 pub const NO_NODE_CAN_SERVE: &str = "NoNodeCanServe";
 
 /// The spec of one kind of custom resource, with the calls that read, write and delete its row (its
@@ -32,14 +33,14 @@ pub(super) trait Spec: DeserializeOwned {
     /// The berthctl subcommand for this kind, such as "vswitch". It is used in messages.
     const NOUN: &str;
 
-    /// Returns the name of the object's row in the ledger. The CRDs make the fields that it depends
-    /// on immutable, so it never changes.
+    /// Returns the name of the object's row in the ledger. The name never changes, because the CRDs
+    /// make the spec fields that it is built from immutable.
     fn name(&self, at: &Target) -> String {
         at.name.to_owned()
     }
 
-    /// Returns true if the operator generated the object to display a ledger row. Such an object is
-    /// never applied.
+    /// Returns true if the operator generated the object itself, only to make a ledger row visible
+    /// in Kubernetes. Such an object is never applied.
     fn is_generated(_object: &DynamicObject) -> bool {
         false
     }
@@ -60,16 +61,17 @@ pub(super) trait Spec: DeserializeOwned {
     /// idempotent.
     async fn put(&self, at: &Target, before: Option<&Row>) -> Result<(), Problem>;
 
-    /// Returns true if the ledger row lacks a part of the spec that older cluster versions do not
-    /// store. The object is then applied again.
+    /// Returns true if a part of the spec is missing from the ledger row, so that the object must
+    /// be applied again. This happens if the row was written while the cluster version was too old
+    /// to store that part.
     fn is_incomplete(&self, _row: &Row) -> bool {
         false
     }
 
     async fn delete(&self, at: &Target) -> Result<(), Error>;
 
-    /// Returns the problems of ledger rows that match their spec but still need attention, keyed by
-    /// row name.
+    /// Returns the problems that the servers report for this kind's ledger rows, keyed by row name.
+    /// A row can have such a problem even if it matches its spec.
     async fn troubles(_berth: &Client, _cluster: &str) -> Result<HashMap<String, Problem>, Error> {
         Ok(HashMap::new())
     }
@@ -88,8 +90,8 @@ pub struct Versions<T = String> {
     /// Maps each row's name to a summary of it. The controller uses [`Row::version`] as the
     /// summary.
     pub rows: HashMap<String, T>,
-    /// The names of the rows that can change without a history event, and so must be read again at
-    /// the next resync.
+    /// The names of the rows that can change without an event in the ledger's history. They must be
+    /// read again at the next resync.
     pub passing: Vec<String>,
 }
 
@@ -128,10 +130,11 @@ pub struct Row {
     /// The fields to write into the object's status, apart from its condition.
     pub status: Value,
     pub warnings: Vec<String>,
-    /// The reason why no node can serve the pods that this row applies to, if that is the case.
+    /// Explains why no node can serve the pods that this row applies to. It is `None` if there is
+    /// no such problem.
     pub unservable: Option<String>,
-    /// True if a pod uses one of the row's addresses, so that the servers would refuse to delete
-    /// it.
+    /// True if a pod uses one of the row's addresses. The servers would then refuse to delete the
+    /// row.
     pub is_used: bool,
 }
 

@@ -1,6 +1,6 @@
-//! Removes the names of other namespaces' pods and claims from a custom resource's status message.
-//! The servers give the operator the same details as an administrator, but the status is visible to
-//! the namespace's users.
+//! Removes the names of pods and claims in other namespaces from a custom resource's status
+//! message. The servers' messages to the operator contain details meant for administrators. But
+//! every user of a namespace can read the status of its objects.
 
 /// Replaces HOLDER in the message "address A is held by HOLDER (state: S)" if it is a pod or claim
 /// outside `namespace`.

@@ -1,5 +1,6 @@
-//! Copies Terway's PodNetworking objects into Berth's own kind. The originals are never modified,
-//! because Terway may still be running and own their status.
+//! Copies the PodNetworking objects of Terway (Alibaba Cloud's CNI plugin) into Berth's own
+//! PodNetworking kind. The originals are never modified, because Terway may still be running and
+//! writing their status.
 
 use std::convert::Infallible;
 
@@ -11,11 +12,13 @@ use super::{Context, GATHER, Kind, Resources};
 use crate::failure::Failure;
 
 /// A label on each PodNetworking that the operator has copied from Terway. It holds the original's
-/// uid and generation. The operator never overwrites an object that lacks it.
+/// uid and generation. The operator never overwrites an object without this label.
 const COPY_OF: &str = "berth.io/terway";
 /// A label on each PodNetworking that the operator has copied from Terway. It holds the uid of
-/// Terway's CRD, so that the copies survive Terway's removal even if an empty CRD is installed
-/// again.
+/// Terway's CRD.
+///
+/// A copy is deleted with its original only while that same CRD exists. So the copies survive if
+/// Terway is removed, even if its CRD is later installed again with no objects.
 const DEFINITION: &str = "berth.io/terway-definition";
 
 /// Runs forever, keeping Berth's copies of Terway's PodNetworkings in sync with the originals.
@@ -31,8 +34,9 @@ pub async fn run(context: &Context<'_>) -> Infallible {
         .await
 }
 
-/// Creates, updates and deletes the copies once. It lists from the API server instead of the cache,
-/// because a missing original causes its copy to be deleted.
+/// Makes one pass that creates, updates and deletes the copies. A copy is deleted if its original
+/// is missing, so the originals are listed from the API server and not from a cache that may be
+/// outdated.
 async fn look(theirs: &Resources, ours: &Resources) -> Result<(), Failure> {
     let Some(originals) = theirs.list().await? else {
         return Ok(());
@@ -40,8 +44,8 @@ async fn look(theirs: &Resources, ours: &Resources) -> Result<(), Failure> {
     let Some(known) = ours.list().await? else {
         return Ok(());
     };
-    // Check the CRD after listing, because a deletion of the CRD may be the reason why the list is
-    // empty.
+    // Check that Terway's CRD still exists, and do so after listing. The originals may be missing
+    // from the list only because the CRD is being deleted.
     let definition = theirs.definition_uid().await?;
     for original in &originals {
         let copied = copy(ours, original, namesake(&known, original), &definition).await;

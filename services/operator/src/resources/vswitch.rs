@@ -1,6 +1,7 @@
-//! Applies `VSwitch` objects, each of which declares a subnet in one zone. An omitted field keeps
-//! its value in the ledger, so taking over an existing vSwitch does not free any excluded
-//! addresses.
+//! Applies `VSwitch` objects, each of which declares a subnet in one zone.
+//!
+//! A field that the object omits keeps its value in the ledger. For example, an object without
+//! `exclude` can take over an existing vSwitch without freeing its excluded addresses.
 
 use berth_address::{AddressRange, NetworkKind, Subnet, merge, parse};
 use berth_client::Error;
@@ -114,8 +115,9 @@ impl VSwitch {
     async fn create(&self, at: &Target<'_>, request: CreateVSwitchRequest) -> Result<(), Problem> {
         let created = self.create_with_default_fencing(at, &request).await?;
         self.limit(at).await?;
-        // During an upgrade, an older leader silently ignores these settings on creation. Send them
-        // again as an update, which such a leader refuses with an error.
+        // During an upgrade, the leading server may be too old to know `auto_assign` or `outside`.
+        // It ignores them silently when it creates a vSwitch. So send them again as an update,
+        // which an old server refuses with an error that the user can see.
         let lacks_auto_assign = self.auto_assign.is_some() && created.auto_assign.is_none();
         if lacks_auto_assign || request.outside.is_some() && created.outside.is_none() {
             at.berth.set_vswitch(self.to_set(at, request)).await?;
@@ -123,10 +125,14 @@ impl VSwitch {
         Ok(())
     }
 
-    /// Creates the vSwitch. In a Helm install, a vSwitch without a cloud id or fencing mode gets
-    /// the mode `overlay`, unless the servers or the cluster version are too old for it. The
-    /// default is not written into the object, so an upgrade never changes an existing vSwitch. A
-    /// new cluster accepts no commands before its version is set, so it always gets the default.
+    /// Creates the vSwitch, and chooses a default for its `fencing` field if Berth was installed
+    /// with Helm.
+    ///
+    /// A vSwitch with neither a cloud id nor a fencing mode gets the mode `overlay`. If the servers
+    /// or the cluster version are too old for that mode, the vSwitch is created without it. This
+    /// cannot happen in a new cluster, which accepts no commands until its version has been set.
+    ///
+    /// The default is not written into the object, so an upgrade never changes an existing vSwitch.
     async fn create_with_default_fencing(
         &self,
         at: &Target<'_>,
@@ -162,8 +168,9 @@ impl VSwitch {
         Ok(())
     }
 
-    /// Returns a conflict if taking over an existing vSwitch would drop one of its exclusions. The
-    /// object's author may not know about them, and other hosts may be using those addresses.
+    /// Checks that this object can take over an existing vSwitch without dropping any of its
+    /// excluded addresses. Returns a conflict otherwise. The object's author may not know about the
+    /// exclusions, and other hosts may be using those addresses.
     fn check_exclusions(&self, settings: &Value) -> Result<(), Problem> {
         let Some(declared) = &self.exclude else {
             return Ok(());
