@@ -1,13 +1,12 @@
 //! The format versions of all stored data, and the steps that upgrade each version to the next.
 //!
 //! A step is kept for as long as data in its format may exist, which is at least two minor
-//! releases. A format that is newer than this program's, or older than the oldest step, is refused
-//! with an error that gives the version numbers.
+//! releases. Data in any other format is refused, with an error that gives the version numbers.
 //!
 //! When you add a step:
-//! - A release must be able to read the new format before any release writes it, so that an upgrade
-//!   can be rolled back until the cluster version rises.
-//! - The step must be safe to repeat, because a crash may interrupt it.
+//! - Release support for reading the new format before any release writes it. That way, an upgrade
+//!   can be rolled back until the cluster version is raised.
+//! - Make the step safe to repeat, because a crash may interrupt it.
 
 use crate::Error;
 use std::path::Path;
@@ -38,9 +37,10 @@ pub(crate) struct Forms<F: 'static> {
 /// the version byte, and returns `None` if they are damaged.
 pub(crate) type OfRecord = fn(&[u8]) -> Option<Vec<u8>>;
 
-/// The format versions of a data directory's layout. The version is stored in the identity file. A
-/// directory is only upgraded after the cluster version has risen, so that a rollback is possible
-/// until then.
+/// The format versions of a data directory's layout. The version is stored in the identity file.
+///
+/// A directory is only upgraded after the cluster version has been raised, which marks the upgrade
+/// of all servers as complete. Until then, the server can be rolled back to the previous release.
 pub(crate) const DIRECTORY: Forms<()> = Forms {
     schema: "data directory",
     newest: 2,
@@ -57,8 +57,8 @@ pub(crate) const LOG_HEAD: Forms<OfRecord> = Forms {
     newest: 1,
     steps: &[],
 };
-/// The format versions of the head record of the old history in sled. The version is the record's
-/// first byte.
+/// The format versions of the metadata record in the event history of release 0.1.0, which is a
+/// sled database. The version is the record's first byte.
 pub(crate) const HISTORY_HEAD: Forms<OfRecord> = Forms {
     schema: "history",
     newest: 2,

@@ -1,5 +1,5 @@
-//! The backup file format. A running replica writes its ledger and history into a backup, and the
-//! reader verifies all of it.
+//! The backup file format. A running replica writes its ledger and its event history into a backup.
+//! Reading a backup verifies both of them in full.
 //!
 //! This module does not decide where a backup is stored, or what is done with one after it has been
 //! read.

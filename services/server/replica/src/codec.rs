@@ -13,12 +13,14 @@ use berth_domain::ledger::{Chunk, Record, Records};
 use berth_raft::state_machine::CHUNK_BYTES_MAX;
 use std::collections::BTreeSet;
 
-/// A snapshot chunk is closed once it reaches this size. Chunks are kept small because sled caches
-/// pages by count and rewrites up to sixteen values at once, while log writes wait.
+/// A snapshot chunk is closed once it reaches this size. Chunks are kept small for two reasons.
+/// sled limits its cache by the number of pages, not by their size. It also rewrites up to sixteen
+/// values at once, and log writes must wait for that.
 const CHUNK_BYTES_ABOUT: usize = CHUNK_BYTES_MAX / 4;
 
-/// The first byte of the chunk that lists Kubernetes clusters: the protobuf tag of the
-/// length-delimited field 2. Chunks of records start with field 1.
+/// The first byte of the snapshot chunk that lists Kubernetes clusters. It is the protobuf tag of
+/// field 2, which is length-delimited. A chunk of ledger records starts with the tag of field 1
+/// instead.
 const CLUSTERS_TAG: u8 = 2 << 3 | 2;
 
 /// The first byte of a compressed chunk. It is not a valid protobuf tag, so no uncompressed chunk

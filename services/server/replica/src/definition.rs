@@ -1,5 +1,5 @@
-//! The subnets and address ranges that a network's CNI configuration defines, and checks of whether
-//! a vSwitch matches them.
+//! The subnets and address ranges that a network's CNI configuration defines. This module also
+//! checks whether a vSwitch (Berth's record of a subnet) matches them.
 
 use berth_domain::address::{AddressRange, Family, Subnet, number};
 use berth_domain::row::VSwitch;
@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 /// The field name that errors report when a network's address configuration is invalid.
 pub const FIELD: &str = "ipam";
-/// The `what` of the `Refusal::NotFound` that is returned when the vSwitch for a configured subnet
-/// has not been created yet.
+/// Names the missing object in the error for a configured subnet that has no vSwitch yet. It is the
+/// `what` field of that `Refusal::NotFound`.
 pub const SUBNET: &str = "the vSwitch of subnet";
 /// The most address ranges that an error message lists. Any further ranges are only counted.
 const RANGES_NAMED_MAX: usize = 4;
@@ -34,9 +34,11 @@ pub struct Definition {
     pub network_name: String,
     /// Whether to honour the static-address annotations of Calico, kube-ovn, Spiderpool and Terway.
     pub peer_annotations: bool,
-    /// True if the configuration names neither server endpoints nor an agent socket. The earlier
-    /// releases that ignored its subnets refused such a configuration, so the network has no pods
-    /// from those releases.
+    /// True if the configuration names neither server endpoints nor an agent socket.
+    ///
+    /// Earlier releases ignored the subnets in a configuration, so their pods may have addresses
+    /// outside those subnets. But those releases refused a minimal configuration, so such a network
+    /// cannot have any of their pods.
     pub is_minimal: bool,
 }
 
@@ -121,8 +123,9 @@ impl Definition {
         self.matches(row, |own, its| its.cidr.contains(&own.cidr))
     }
 
-    /// Returns true if Berth manages the vSwitch, and could resize it to contain the configured
-    /// subnets. For each family, one of the two subnets must already contain the other.
+    /// Returns true if the vSwitch could be resized to contain the configured subnets. Berth must
+    /// manage the vSwitch. Also, for each address family, the configured subnet must contain the
+    /// vSwitch's subnet or lie within it.
     pub fn may_grow(&self, row: &VSwitch) -> bool {
         row.is_managed()
             && self.matches(row, |own, its| {

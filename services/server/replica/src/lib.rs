@@ -1,6 +1,8 @@
-//! One replica of the ledger. Commands go through the [`journal`] into raft, the [`machine`]
-//! applies them, and the [`history`] stores the resulting events. The crate also defines the
-//! request and failure types that the whole server shares.
+//! One replica of the ledger, which is the replicated record of all addresses and their owners.
+//!
+//! The [`journal`] proposes commands to raft, the [`machine`] applies them to the ledger, and the
+//! [`history`] stores the resulting events. The crate also defines the request and failure types
+//! that the whole server shares.
 //!
 //! It knows nothing of how addresses are chosen, or of Kubernetes.
 

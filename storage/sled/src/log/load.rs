@@ -1,5 +1,7 @@
-//! Loads the raft log at startup and verifies it: the checksums, the links between chunks, that
-//! there are no gaps, and that no acknowledged write is missing.
+//! Loads the raft log at startup, and verifies that:
+//! - all checksums match
+//! - each chunk of entries links to the previous one, without a gap
+//! - no acknowledged write is missing
 
 use super::head::Head;
 use super::tail::{Chunk, Tail};
@@ -41,8 +43,10 @@ pub(super) fn load(log: &mut SledLog) -> Result<Loaded, Error> {
     })
 }
 
-/// Reads all log chunks, and returns their metadata and the entries that have not been compacted.
-/// Updates `head` from any chunk that was written later than the head record.
+/// Reads all log chunks. Returns their metadata, and the entries that have not been compacted.
+///
+/// A chunk may have been written later than the head record, which holds the log's metadata. `head`
+/// is then updated from that chunk.
 fn read_entries(database: &Database, head: &mut Head) -> Result<(Tail, Vec<Entry>), Error> {
     let parts = count_parts(database)?;
     let mut tail = Tail::default();
@@ -67,8 +71,9 @@ fn read_entries(database: &Database, head: &mut Head) -> Result<(Tail, Vec<Entry
         if expected.is_some_and(|expected| expected != (first, read.previous_link)) {
             return Err(database.damaged(format!("the raft log has a gap before {first}")));
         }
-        // A fully compacted chunk is only waiting to be removed. Do not require the next chunk to
-        // link to it, because a snapshot may have cut the chain there.
+        // If all entries of this chunk have been compacted, the chunk is only waiting to be
+        // removed. Do not require the next chunk to link to it, because installing a snapshot may
+        // have broken the chain at this point.
         expected = (last > head.truncated_index).then_some((last + 1, link));
         tail.chunks.insert(
             first,
@@ -110,8 +115,8 @@ fn count_parts(database: &Database) -> Result<BTreeMap<u64, u16>, Error> {
     Ok(parts)
 }
 
-/// Checks that the loaded entries start right after the compacted prefix, and end with the last
-/// index and chunk checksum in `head`.
+/// Checks both ends of the loaded log against `head`. The first entry must directly follow the last
+/// compacted one. The last entry's index and the last chunk's checksum must match those in `head`.
 fn check_ends(
     database: &Database,
     head: &Head,

@@ -15,16 +15,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const KIND: u8 = b's';
 
-/// How many keys after the current snapshot chunk are created in advance with empty values. sled
-/// rewrites a leaf when it splits it at 17 keys, so this makes the splits happen while the values
-/// are still empty. Otherwise each chunk would be written three times, which would slow the log's
-/// syncs.
+/// When a snapshot chunk is written, the keys for this many following chunks are created too, with
+/// empty values.
+///
+/// sled splits a leaf when it reaches 17 keys, and rewrites all its values. Creating the keys early
+/// makes the splits happen while the values are still empty. Otherwise each chunk would be written
+/// three times, which would slow the log's syncs.
 const KEYS_AHEAD: u32 = 18;
 
 /// Tracks the snapshots whose chunks have been written but which are not installed yet.
 ///
-/// Chunks are keyed by a generation number instead of the snapshot's index. A snapshot can
-/// therefore be written again without overwriting an installed one with the same index.
+/// Each such snapshot gets a new generation number, and its chunks are stored under that number
+/// instead of the snapshot's index. Writing a snapshot therefore never overwrites the installed
+/// one, even if both have the same index.
 #[derive(Debug, Default)]
 pub(super) struct Staging {
     /// The snapshots that are not installed yet, keyed by their log index.
@@ -37,8 +40,9 @@ struct Staged {
     generation: u64,
     /// Maps each written chunk's number to its checksum and length.
     chunks: BTreeMap<u32, (u32, usize)>,
-    /// The number of chunks that arrived in order, and their running checksum. It saves combining
-    /// thousands of checksums at installation, which would delay log writes.
+    /// The number of chunks that were written in order from the first one, and the checksum of
+    /// those chunks together. Without this, installing the snapshot would have to combine thousands
+    /// of checksums, which would delay log writes.
     in_order: (u32, u32),
     /// The chunk numbers whose key was created in advance with an empty value, and whose chunk has
     /// not been written yet.
@@ -142,9 +146,11 @@ pub(super) fn stored(log: &SledLog, number: u32) -> Result<Bytes, Error> {
     Ok(Bytes::copy_from_slice(chunk))
 }
 
-/// Returns those snapshot keys that do not belong to the installed snapshot, so that they can be
-/// removed. They are left over from before the restart. Also resets the staging state, with an
-/// unused generation number.
+/// Picks out the snapshot keys that do not belong to the installed snapshot, and returns them so
+/// that they can be removed. They are left over from before the restart.
+///
+/// Also resets `log.staging`, so that the next snapshot gets a generation number that none of the
+/// keys uses.
 pub(super) fn leftovers(log: &mut SledLog, keys: Vec<IVec>) -> Vec<IVec> {
     let installed = log.head.snapshot.as_ref().map_or(0, |meta| meta.chunks);
     let installed_generation = log.head.snapshot_generation;
@@ -235,8 +241,9 @@ impl Staging {
         chunks.map(|(_, length)| length).sum()
     }
 
-    /// Stops tracking all snapshots up to the one just installed, and returns the keys to remove:
-    /// all keys of the older snapshots, and any surplus keys of the installed one.
+    /// Called when a snapshot has been installed. Stops tracking that snapshot and all older ones.
+    /// Returns the keys to remove: all keys of the older snapshots, and any keys beyond the last
+    /// chunk of the installed one.
     pub(super) fn settle(&mut self, installed: &SnapshotMeta) -> Vec<IVec> {
         let mut garbage = Vec::new();
         let newer = self.snapshots.split_off(&(installed.index + 1));

@@ -39,8 +39,8 @@ pub(super) struct Change<'a> {
 // === impl Tail ===
 
 impl Tail {
-    /// Forgets the chunks whose entries are all at or below the index `floor`. Returns each such
-    /// chunk's database keys, so that they can be removed.
+    /// Forgets the chunks whose entries are all at or below the index `floor`. Returns the database
+    /// keys of those chunks, grouped by chunk, so that they can be removed.
     pub(super) fn compact(&mut self, floor: u64) -> Vec<Vec<IVec>> {
         let mut keys = Vec::new();
         while let Some(entry) = self.chunks.first_entry() {
@@ -189,8 +189,9 @@ impl Finished {
     }
 }
 
-/// Encodes the entries as a single value that directly follows the last chunk, and updates `head`.
-/// Returns `None` if the entries replace existing ones, or do not fit into one value.
+/// Encodes the entries as one chunk that is appended to the log in a single sled value, and updates
+/// `head`. Returns `None` if that is not possible, because the entries replace existing ones or do
+/// not fit into one value.
 pub(super) fn alone(head: &mut Head, entries: &[Entry]) -> Result<Option<(Vec<u8>, Chunk)>, Error> {
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
         return Ok(None);
@@ -225,8 +226,10 @@ pub(super) fn read(database: &Database, first: u64, chunk: Chunk) -> Result<Stor
     })
 }
 
-/// Checks that the entries can be appended. They must start after the compacted prefix without
-/// leaving a gap, have consecutive indexes, and have terms that never decrease.
+/// Checks that the entries can be appended:
+/// - They start after the last compacted entry, and leave no gap after the end of the log.
+/// - Their indexes are consecutive.
+/// - Their terms never decrease.
 pub(super) fn check_continuity(head: &Head, entries: &[Entry]) -> Result<(), Error> {
     let first = entries[0].index;
     if first <= head.truncated_index || first > head.last_index + 1 {

@@ -25,7 +25,7 @@ pub struct Contents {
     pub program_version: String,
     /// The oldest revision in the backup's history.
     pub history_first_revision: u64,
-    /// The number of event groups in the backup's history. Each group is the change made by one
+    /// The number of event groups in the backup's history. A group holds the events of one
     /// revision.
     pub history_groups: u64,
     /// True if the history is complete from the first revision, and replaying it reproduced the
@@ -35,7 +35,7 @@ pub struct Contents {
     pub bytes: u64,
     /// The number of allocations, each of which assigns addresses to a sandbox.
     pub allocations: u64,
-    /// The number of claims to static addresses.
+    /// The number of claims. A claim reserves a static address for a workload.
     pub claims: u64,
     /// The number of claims whose address is currently used by a sandbox.
     pub claims_bound: u64,
@@ -43,8 +43,8 @@ pub struct Contents {
     pub nodes: Vec<NodeSummary>,
     /// A summary of each vSwitch, ordered by vSwitch id.
     pub vswitches: Vec<VSwitchSummary>,
-    /// If the backup was made during an unfinished recovery, the nodes that the recovery was still
-    /// waiting for.
+    /// Set if the backup was made during an unfinished disaster recovery. Lists the nodes that the
+    /// recovery was still waiting for.
     pub recovery_waits_for: Option<Vec<String>>,
     /// Descriptions of the consistency rules that the backup's ledger violates.
     pub violations: Vec<String>,

@@ -1,7 +1,9 @@
-//! Encodes and reads the copy of the ledger's claims and settings that the operator keeps in
-//! Kubernetes. The copy is split into compressed parts, each small enough for a Secret.
+//! Encodes and reads a copy of the ledger's settings and claims (reservations of static addresses).
+//! The operator keeps this copy in Kubernetes. It is split into compressed parts, each small enough
+//! for a Secret.
 //!
-//! A row's part is chosen by a hash of its id, so adding a claim normally changes only one part.
+//! Each row is assigned to a part by a hash of its id. Adding a claim therefore normally changes
+//! only one part.
 
 use crate::codec::encode_clusters;
 use berth_conventions::rebuild::{CURRENT, PARTS_MAX};
@@ -16,17 +18,17 @@ use std::error::Error;
 use std::fs;
 use std::path::Path;
 
-/// The copy gets one more part for every this many records, up to `PARTS_MAX`. This keeps each part
-/// small enough for a Secret.
+/// For every this many records, the copy is split into one more part, up to `PARTS_MAX` parts. This
+/// keeps each part small enough for a Kubernetes Secret.
 const RECORDS_PER_PART: usize = 4_096;
 
-/// The copy of the claims and settings from Kubernetes, after it has been read and its checksums
-/// verified.
+/// The copy of the ledger's settings and static address claims that is kept in Kubernetes. It has
+/// been read, and its checksums have been verified.
 #[derive(Clone, Debug)]
 pub struct LoadedCopy {
     pub ledger: Ledger,
-    /// The Kubernetes clusters for which address assignment depends on the state that their
-    /// operator reports.
+    /// The Kubernetes clusters whose operator reports their state, such as their pods and nodes.
+    /// Address assignment in these clusters depends on those reports.
     pub with_facts: BTreeSet<ClusterName>,
 }
 
@@ -38,8 +40,8 @@ pub fn encode(ledger: &Ledger, with_facts: &BTreeSet<ClusterName>) -> (LedgerCop
     let mut header = Vec::new();
     let mut parts = vec![Vec::new(); 1 + shards];
     for record in &records {
-        // Hash the id before choosing a part. Ids are revision numbers, which often increase in a
-        // fixed stride and would be distributed unevenly.
+        // Hash the id before choosing a part. Ids are revision numbers, and often increase in steps
+        // of the same size. Without hashing, they would be spread unevenly over the parts.
         let mixed =
             shard_key(record).map(|key| (key.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize);
         let part = mixed
@@ -113,8 +115,8 @@ fn load(folder: &Path) -> Result<LoadedCopy, Box<dyn Error>> {
         whole.records.extend(chunk.records);
         whole.clusters_with_facts.extend(chunk.clusters_with_facts);
     }
-    // Load the addresses last. An address is indexed under its node, whose record may be in a later
-    // part.
+    // Load the addresses last. Loading an address needs the record of its node, which may be in a
+    // later part.
     whole
         .records
         .sort_by_key(|record| matches!(record, Record::Address { .. }));

@@ -26,8 +26,8 @@ const AHEAD: usize = 4;
 pub struct Source {
     /// A frozen copy of the ledger.
     pub ledger: Ledger,
-    /// The Kubernetes clusters for which address assignment depends on the state that their
-    /// operator reports.
+    /// The Kubernetes clusters whose operator reports their state, such as their pods and nodes.
+    /// Address assignment in these clusters depends on those reports.
     pub with_facts: BTreeSet<ClusterName>,
     /// The member id of the replica that makes the backup.
     pub member: u64,
@@ -75,8 +75,9 @@ pub fn frames(source: Source) -> mpsc::Receiver<Result<Frames, Failure>> {
 async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
     let revision = source.ledger.revision();
     let history = source.history.clone();
-    // Pause retention, and check that the history is complete before sending anything. If a gap is
-    // still being filled, the caller gets that error at once.
+    // Stop old history from being deleted while the backup is made. Then check that the history is
+    // complete before sending anything. If this server is still fetching missing records, the
+    // caller thus gets an error at once.
     let _whole = history.keep_whole();
     let floor = history.whole_from(revision).await?;
     let mut making = Making {
@@ -156,7 +157,8 @@ fn header(source: &Source, floor: Revision) -> v1::BackupHeader {
 }
 
 /// Encodes the ledger into the backup, and sends the pieces. This runs on a blocking thread,
-/// because a million rows take a second or two, which would stall the thread that serves requests.
+/// because encoding a million rows takes a second or two. That would stall the thread that serves
+/// requests.
 async fn ledger(source: Source, mut making: Making, sender: Sender) -> Result<Making, Failure> {
     let encoded = tokio::task::spawn_blocking(move || {
         let chunks = SnapshotChunks::new(source.ledger.records());

@@ -28,8 +28,8 @@ pub struct Backup {
     /// Descriptions of the consistency rules that the ledger violates. Such a backup can still be
     /// restored, and the ledger repaired afterwards.
     pub violations: Vec<String>,
-    /// The Kubernetes clusters for which address assignment depends on the state that their
-    /// operator reports.
+    /// The Kubernetes clusters whose operator reports their state, such as their pods and nodes.
+    /// Address assignment in these clusters depends on those reports.
     pub with_facts: BTreeSet<ClusterName>,
     /// The number of event groups (one per revision) in the backup's history.
     pub groups: u64,
@@ -52,9 +52,9 @@ pub fn verify(path: &Path, watch: &dyn Fn(u64)) -> Result<Backup, Error> {
     read(path, watch, &mut |_| Ok::<(), Error>(()))
 }
 
-/// Reads and verifies a whole backup, and passes its history to `take` page by page. If an error
-/// follows, the caller must discard the pages that it has received. `watch` is called with the
-/// number of bytes read so far.
+/// Reads and verifies a whole backup, and passes its history to `take` page by page. If this
+/// function then fails, the caller must discard the pages that it has received. `watch` is called
+/// with the number of bytes read so far.
 ///
 /// # Errors
 /// Fails if the file cannot be read or is not a valid backup, or with the error of `take`.
@@ -92,9 +92,10 @@ pub fn read<E: From<Error>>(
     })
 }
 
-/// Verifies only the checksums of a backup, to confirm that a file that was verified earlier is
-/// unchanged. This is much faster than `verify`, because it does not build the ledger. Returns true
-/// if the backup contains a history.
+/// Verifies only the checksums of a backup, and returns true if the backup contains a history.
+///
+/// Use this to confirm that a file has not changed since it was fully verified. It is much faster
+/// than `verify`, because it does not build the ledger.
 ///
 /// # Errors
 /// Fails if the file cannot be read or is damaged.
@@ -244,8 +245,8 @@ impl Checking {
 // === impl Backup ===
 
 impl Backup {
-    /// Returns true if the backup contains a history. Older scheduled backups are trimmed to only
-    /// their ledger.
+    /// Returns true if the backup contains an event history. To save space, the history is removed
+    /// from older scheduled backups, which then hold only the ledger.
     pub fn has_history(&self) -> bool {
         has_history(&self.header)
     }

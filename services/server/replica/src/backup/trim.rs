@@ -34,9 +34,11 @@ impl LedgerPart {
         rest.first_chunk().copied()
     }
 
-    /// Returns a complete backup file that contains only the ledger. Returns `None` if the backup
-    /// already has no history, or if `is_ours` rejects its hash because it belongs to a different
-    /// history.
+    /// Builds a complete backup file that contains the ledger but no history.
+    ///
+    /// Returns `None` if the backup already has no history. Also returns `None` if `is_ours`
+    /// returns false for the backup's history hash. Such a backup comes from a different history,
+    /// so the newer backups do not contain its events.
     ///
     /// # Errors
     /// Fails if the collected part of the file is damaged or truncated.
