@@ -31,9 +31,9 @@ pub(super) fn of_network(
     world: &World<'_>,
 ) -> Result<Vec<Arc<VSwitch>>, Failure> {
     let definition = add.request.definition.as_ref();
-    // Never guess the vSwitch of a secondary network that has only a minimal `ipam` configuration.
-    // Such a network must not default to the oldest vSwitch. It must not fall back to another
-    // vSwitch either when its own is full.
+    // Never guess the vSwitch of a secondary network whose `ipam` section is minimal (names neither
+    // servers nor an agent socket). Such a network must not default to the oldest vSwitch. It must
+    // not fall back to another vSwitch either when its own is full.
     let must_know =
         definition.is_some_and(|one| one.is_minimal) && !add.key.is_of_cluster_network();
     let mut found = match of_zone(node, world.view) {

@@ -46,15 +46,16 @@ impl Exceptions {
         };
         let claim = own_claim::all(add, world).find(is_legacy);
         let is_there = found.is_some_and(|id| legacy.contains(&id));
-        // If the definition is minimal, ignore pods from earlier releases that are in other
-        // vSwitches. The releases that ignored subnets never accepted a minimal definition. Those
-        // pods must therefore belong to another network with the same name.
+        // A minimal definition names neither servers nor an agent socket. The releases that ignored
+        // subnets never accepted such a definition. So if this one is minimal, old pods in other
+        // vSwitches must belong to another network with the same name, and are ignored.
         let is_elsewhere = !definition.is_minimal && legacy.len() > usize::from(is_there);
         let has_claim = !definition.is_minimal && claim.is_some();
         let is_established = found.is_some_and(|id| pods(Provenance::Defined).contains(&id));
-        // Make no exception for a minimal definition that has no usable subnets. The network would
-        // then hand out addresses that it should exclude. No existing network depends on this,
-        // because no earlier release accepted such a definition.
+        // Make no exception if the definition is minimal (names neither servers nor an agent
+        // socket) and has no usable subnets. The network would then hand out addresses that it
+        // should exclude. No existing network needs the exception, because no earlier release
+        // accepted such a definition.
         let lacks_ranges = definition.is_minimal && definition.subnets.is_empty();
         Self {
             keys: !lacks_ranges
