@@ -5,8 +5,9 @@ use crate::term::message::Grant;
 use std::fmt;
 use std::net::IpAddr;
 
-/// The answer to a request for free addresses. If it is dropped unhandled because the node's actor
-/// has ended, it returns the addresses to the vSwitch. They would otherwise stay reserved.
+/// The answer to a request for free addresses. If the node's actor has ended, this message is
+/// dropped without being handled. Its `Drop` implementation then returns the addresses to the
+/// vSwitch, so that they do not stay reserved.
 pub(super) struct Granted {
     number: u64,
     grant: Grant,

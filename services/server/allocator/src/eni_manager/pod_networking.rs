@@ -17,9 +17,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Returns true if some rule selects by namespace labels, and the operator has not reported the
-/// pod's namespace yet. A pod may be reported before its namespace. A selector on the namespace's
-/// name does not count, because the ADD includes that.
+/// Returns true if some PodNetworking rule selects by namespace labels, but the operator has not
+/// reported the pod's namespace yet. This can happen because a pod may be reported before its
+/// namespace. Selectors on the namespace's name do not count, because the ADD itself includes that
+/// name.
 pub(super) fn lacks_namespace(add: &Add, world: &World<'_>) -> bool {
     let rules = world.view.pod_networkings();
     let selectors = rules.filter_map(|rule| rule.spec.selector.namespaces.as_ref());
@@ -42,9 +43,9 @@ pub(super) fn need(
     }
 }
 
-/// Returns a rule that may select the pod and would put it on a separate ENI, with other security
-/// groups or in a vSwitch outside the pool. If there is such a rule, the ADD must wait for this
-/// exact pod's labels.
+/// Returns a PodNetworking rule that may select the pod and would put it on a separate ENI. A rule
+/// does that if it specifies other security groups than the node's pool, or a vSwitch outside the
+/// pool. If there is such a rule, the ADD must wait until the labels of this exact pod are known.
 pub(super) fn isolating_rule<'a>(
     add: &Add,
     node: &Node,

@@ -122,8 +122,9 @@ pub(super) fn ahead<'a>(
     allocations.values().find(is_it)
 }
 
-/// Checks that an allocation which was made in advance satisfies the ADD that now arrives for it.
-/// The network's configuration may have restrictions that the pod's annotation did not mention.
+/// Checks an allocation that was made in advance against the ADD that has now arrived for that
+/// interface. The allocation was based on the pod's annotation only. The network's configuration
+/// may have further restrictions.
 pub(super) fn fits(add: &Add, bound: &Allocation, world: &World<'_>) -> Result<(), Failure> {
     let request = &add.request;
     if bound.parameters != BOUND_AHEAD {

@@ -16,8 +16,9 @@ use berthd_facts::{FENCED, Lookup, PodFact};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Returns the information on which the ADD can be decided without the operator's report of the
-/// pod. If that is not possible, returns the reason, worded as the end of a sentence.
+/// Tries to collect enough information to decide the ADD, although the operator has not reported
+/// the pod. If that is not possible, returns the reason, which the caller appends to its error
+/// message.
 pub(super) fn known(
     add: &Add,
     node: &Node,
@@ -26,8 +27,8 @@ pub(super) fn known(
 ) -> Result<Known, String> {
     let fact = match &add.wishes.fact {
         Some(fact) => Arc::clone(fact),
-        // Nothing reports this cluster's Kubernetes state. Unless the runtime passed annotations,
-        // treat the pod as an ordinary one.
+        // No operator reports this cluster's Kubernetes state, and the container runtime passed no
+        // annotations. Treat the pod as an ordinary one.
         None if *lookup == Lookup::NoSource => Arc::default(),
         None => {
             return Err("the pod's annotations are not known, so Berth cannot tell whether it needs a static address (the container \
@@ -47,12 +48,12 @@ pub(super) fn known(
     })
 }
 
-/// Returns true if the operator is certain to report this pod. Its absence then means only that the
-/// report is late, or that the pod was deleted.
+/// Returns true if the operator is certain to report this pod. If the pod is missing from the
+/// reports, then either the report is late or the pod was deleted.
 ///
-/// The operator, recognized by an epoch of at least `FENCED`, reports every pod in the API server,
-/// although its watch may lag by a minute. Those pods have a UUID as their UID. The kubelet's own
-/// static pods have a hash instead, and may never be reported.
+/// Reports with an epoch of at least `FENCED` come from the operator. It reports every pod in the
+/// API server, although its watch may lag by a minute. Those pods have a UUID as their UID. The
+/// kubelet's own static pods have a hash instead, and may never be reported.
 pub(super) fn will_be_reported(add: &Add, facts: FactsVersion) -> bool {
     let groups = add.request.pod.uid.as_str().split('-');
     facts.epoch >= FENCED && groups.map(str::len).eq([8, 4, 4, 4, 12])
@@ -93,8 +94,9 @@ fn check_rules(add: &Add, node: &Node, is_told: bool, world: &World<'_>) -> Resu
     let is_static = asked.key().is_some() || !matches!(asked.policy, Part::Open);
     let namespace = add.request.pod.namespace.as_str();
     let mut rules = world.view.pod_networkings();
-    // If nothing reports the cluster's Kubernetes state, do not wait because of a PodNetworking
-    // rule, unless the rule concerns static addresses or requires separate ENIs.
+    // If no operator reports the cluster's Kubernetes state, most PodNetworking rules do not make
+    // the ADD wait. It waits only for a rule that concerns static addresses or requires separate
+    // ENIs.
     let counts =
         |rule: &PodNetworking| is_told || matches!(rule.spec.allocation, AllocationType::Fixed(_));
     let matters = |rule: &&Arc<PodNetworking>| {
@@ -113,8 +115,9 @@ fn check_rules(add: &Add, node: &Node, is_told: bool, world: &World<'_>) -> Resu
     }
 }
 
-/// Merges the annotations that the container runtime sent with the ADD into the pod's reported
-/// state. They describe exactly this pod, and may be newer than the operator's report.
+/// Merges the annotations that the container runtime sent with the ADD into the operator's report
+/// of the pod. The runtime's annotations win, because they describe exactly this pod and may be
+/// newer than the report.
 pub(super) fn with_runtime(add: &Add, fact: Option<Arc<PodFact>>) -> Option<Arc<PodFact>> {
     let Some(said) = &add.request.annotations else {
         return fact;

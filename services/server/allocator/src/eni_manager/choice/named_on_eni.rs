@@ -13,8 +13,8 @@ use berth_domain::version::OWNERS;
 use berthd_facts::annotations::ADDRESS_ANNOTATION;
 use berthd_replica::failure::Failure;
 
-/// Returns the `ClaimNeeded` error that makes the leader's admission code create the claim and
-/// retry the ADD. If this ADD cannot have a claim, returns the reason instead.
+/// Returns the `ClaimNeeded` error, to which the leader responds by creating the claim and retrying
+/// the ADD. If this ADD cannot have a claim, returns an error that explains why.
 pub fn answer(add: &Add, node: &Node, plan: &Plan, world: &World<'_>) -> Failure {
     let refuse = |remedy: &str| {
         let reason = format!(

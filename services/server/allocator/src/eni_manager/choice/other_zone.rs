@@ -44,8 +44,10 @@ pub(super) fn check_zone(
 }
 
 /// Returns a plan for giving the claim a new address in the node's zone. Fails with the error
-/// `pinned` if the pod does not allow a new address, requests a specific address or vSwitch, or
-/// uses a claim that is not named after it.
+/// `pinned` in any of these cases:
+/// - The pod does not allow a new address.
+/// - The pod requests a specific address or vSwitch.
+/// - The claim is not named after the pod.
 pub(super) fn decide(
     add: &Add,
     node: &Node,
@@ -74,8 +76,8 @@ pub(super) fn decide(
         .checked()
         .map_err(refuse)?
         == Some(&true);
-    // Require that Kubernetes still has this exact pod. A late ADD of a deleted pod must not take
-    // the address from its successor, which may be in the claim's zone.
+    // Require that Kubernetes still has this exact pod. The ADD of a deleted pod can arrive late.
+    // It must not take the address from the replacement pod, which may be in the claim's zone.
     let is_its_own = fact.uid == add.request.pod.uid.as_str();
     if !may_leave || !is_its_own {
         return Err(refuse(pinned));
@@ -89,8 +91,8 @@ pub(super) fn decide(
     }
 }
 
-/// Appends the zone mismatch to the error of an ADD that is waiting for the operator's report, so
-/// that the user sees why the report matters.
+/// Adds the zone mismatch to the error message of an ADD that is waiting for the operator to report
+/// its pod. The user can then see why the report is needed.
 fn pinned_too(parked: Decision, pinned: &Refusal) -> Decision {
     match parked {
         Decision::Park {

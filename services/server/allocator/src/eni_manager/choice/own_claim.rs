@@ -72,7 +72,8 @@ fn plain_name(add: &Add) -> ClaimName {
     )
 }
 
-/// Returns true if the claim that is named after this interface still belongs to it.
+/// Checks a claim that is named after this interface. Returns true if the claim still belongs to
+/// the interface, although the pod's network list may have been edited.
 fn stays(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     let is_there = is_in_vswitch(add, claim, world) != Some(false);
     match claim.network() {
@@ -81,18 +82,20 @@ fn stays(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
             is_there && is_in_range(add, claim) && is_renamed(add, network, claim, world)
         }
         None if is_in_anothers_range(add, claim, world) => false,
-        // The claim has no recorded network. If no other interface will take it, keep it even if
-        // its vSwitch does not match, because an error is better than silently getting another
-        // address.
+        // The claim does not record its network. If no other interface will take the claim, keep it
+        // even if its vSwitch does not match. The ADD then fails, which is better than silently
+        // giving the pod another address.
         None => is_there || add.group.is_some() || !claim.had_a_holder() && networks(add) == 1,
     }
 }
 
-/// Returns true if a claim that is named after another interface now belongs to this one.
+/// Checks a claim that is named after another interface of the pod. Returns true if the claim now
+/// belongs to the ADD's interface, for example because the pod's networks were reordered.
 fn follows(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     let is_there = is_in_vswitch(add, claim, world);
-    // Leave the claim to another interface of the same group if it matches that one. Interfaces
-    // that are allocated together choose at the same time, and cannot see each other's choices.
+    // Several interfaces may be allocated together. They choose their claims at the same time, and
+    // cannot see each other's choices. So skip the claim if it matches another interface in the
+    // group.
     let is_kept = add.group.iter().flat_map(|group| &group.keys).any(|key| {
         let is_named = suffix(claim).is_none_or(|suffix| suffix == key.interface.as_str());
         *key != add.key
@@ -113,11 +116,12 @@ fn follows(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
         }
 }
 
-/// Returns true if a claim without a recorded network may belong to an interface whose ADD is still
-/// to come. For example, `db-0@net2` may be for a second network in the same vSwitch.
+/// Checks a claim that does not record its network. Returns true if the claim may belong to an
+/// interface whose ADD is still to come. For example, `db-0@net2` may be for a second network in
+/// the same vSwitch.
 ///
-/// Returns false if this interface's own claim is in another vSwitch, because the networks have
-/// then swapped positions.
+/// Returns false if the claim named after the ADD's interface is in a different vSwitch than
+/// `claim`. That means that the networks have swapped positions.
 fn is_for_later(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     let own = world
         .view
@@ -133,8 +137,9 @@ fn is_for_later(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
         .is_none_or(|(own, its)| own < its && !(1..its).contains(&networks(add)))
 }
 
-/// Returns true if the claim's recorded network, `former`, appears to be an earlier name of this
-/// interface's network. This requires that the pod lists that name for no other interface.
+/// Returns true if this interface's network appears to have been renamed from `former`, the name
+/// that the claim has recorded. That cannot be the case if the pod lists `former` for another
+/// interface.
 fn is_renamed(add: &Add, former: &NetworkName, claim: &Claim, world: &World<'_>) -> bool {
     let (names, own) = (listed(add), position(add.key.interface.as_str()));
     let is_listed = (1..)
@@ -165,11 +170,12 @@ fn is_for_namesake(add: &Add, claim: &Claim) -> bool {
     is_repeated || networks(add) > 1 && !is_listed_by_name && !is_in_range(add, claim)
 }
 
-/// Returns true if a claim outside this network's ranges belongs to another network in the same
-/// vSwitch. Otherwise this network's ranges were edited, and the pod still gets the claim.
+/// Checks a claim whose address is outside this network's ranges. Returns true if the claim belongs
+/// to another network in the same vSwitch. If it does not, this network's ranges must have been
+/// edited, and the interface still gets the claim.
 ///
-/// The ledger lets an interface skip such a claim only if it creates a new one, so the pod must
-/// also request a static address.
+/// The ledger lets an interface skip such a claim only if the interface creates a new claim. So
+/// this also returns false unless the pod requests a static address.
 fn is_in_anothers_range(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     if is_in_range(add, claim)
         || networks(add) < 2
@@ -230,8 +236,9 @@ fn networks(add: &Add) -> usize {
         .map_or(0, |own| secondary_networks(&own.annotations))
 }
 
-/// Returns true if the claim belongs to the attachment's network. This uses the network that last
-/// used the claim, or else the suffix of a claim name such as `db-0@storage`.
+/// Returns true if the claim belongs to the network in `key`. The claim's network is the one that
+/// last used it. If that is not recorded, it is taken from the suffix of the claim's name, as in
+/// `db-0@storage`.
 fn is_of_network(claim: &Claim, key: &AttachmentKey) -> bool {
     claim.network().map(NetworkName::as_str).or(suffix(claim)) == Some(key.network.as_str())
 }
@@ -254,8 +261,9 @@ fn is_in_range(add: &Add, claim: &Claim) -> bool {
     claim.addresses.iter().all(|at| add.may_have(*at))
 }
 
-/// Returns an unused name for the interface's new claim. The suffix is the interface's name if
-/// possible, then the network's name, and finally the interface's name with a number.
+/// Returns an unused name for the interface's new claim. The name is the pod's name plus a suffix.
+/// The suffixes are tried in this order: the interface's name, the network's name, and the
+/// interface's name with a number.
 fn unused_name(add: &Add, own: ClaimName, world: &World<'_>) -> Option<ClaimName> {
     if world.view.claim(&own).is_none() {
         return Some(own);

@@ -1,8 +1,8 @@
-//! Decides which of a pod's interfaces gets a static address that is not tied to an interface. Such
-//! an address comes from a claim key, a claim template or an annotation.
+//! Decides which of a pod's interfaces gets a static address when the request names no interface.
+//! Such an address comes from a claim key, a claim template or an annotation.
 //!
-//! The address goes to the first interface whose network uses the address's vSwitch. If the pod has
-//! only one interface, that interface either gets the address or its ADD fails.
+//! The address goes to the first interface whose network uses the vSwitch of that address. If the
+//! pod has only one interface, that interface must take the address, or else its ADD fails.
 
 use super::{Allocations, is_first};
 use crate::eni_manager::state::World;
@@ -63,9 +63,11 @@ impl Starting<'_> {
         self.is_first() && !is_listing && secondary_networks(self.annotations) <= itself
     }
 
-    /// Returns true if this interface should get an address in `vswitch`. Interfaces that are
-    /// allocated together choose at the same time. A later one therefore qualifies only if the
-    /// first one is known not to use the vSwitch.
+    /// Returns true if this interface should get an address in `vswitch`.
+    ///
+    /// Interfaces that are allocated together choose at the same time, and cannot see each other's
+    /// choices. A later interface of such a group therefore qualifies only if the first interface
+    /// is known not to use the vSwitch.
     fn fits(&self, vswitch: &VSwitch, named: Option<&str>) -> bool {
         let first = self.add.group.as_ref().map(|group| &group.first);
         let leader = first.filter(|first| **first != self.add.key);
@@ -78,8 +80,9 @@ impl Starting<'_> {
         }
     }
 
-    /// Returns true if a network that names no vSwitch may use this one. This is inferred from the
-    /// vSwitches of the network's existing pods, or else from the network's name.
+    /// Guesses whether the network in `key`, whose configuration names no vSwitch, may use
+    /// `vswitch`. The guess is based on the vSwitches of the network's existing pods, or else on
+    /// the network's name.
     fn may_use(&self, key: &AttachmentKey, vswitch: &VSwitch) -> bool {
         let view = self.world.view;
         let used = view.uses().of_network(key);

@@ -1,8 +1,8 @@
 //! Collects what is known about an ADD's pod, and computes the [`AddressRequest`] that describes
 //! what the interface should get.
 //!
-//! The pod's reported Kubernetes state is read once per decision. A report that arrives meanwhile
-//! therefore cannot make one decision use two different states.
+//! The operator's report of the pod is read only once per decision. So even if a new report arrives
+//! in the meantime, the whole decision is based on one consistent state.
 
 use super::placement::Starting;
 use super::{
@@ -28,8 +28,7 @@ pub(in crate::eni_manager) struct Wishes {
     pub(super) request: AddressRequest,
     /// The result of looking up the pod's name in the Kubernetes state that the operator reports.
     pub(super) lookup: Option<Lookup>,
-    /// True if `lookup` found a pod that is accepted as this pod, and not as an earlier one with
-    /// the same name.
+    /// True if `lookup` found this very pod, as opposed to an earlier pod with the same name.
     pub(super) is_reported: bool,
     /// True if the operator has had enough time to report this pod, so that waiting longer is
     /// pointless.
@@ -37,7 +36,7 @@ pub(in crate::eni_manager) struct Wishes {
     /// True if a PodNetworking rule needs the labels of the pod's namespace, and the operator has
     /// not reported them yet.
     pub(super) lacks_namespace: bool,
-    /// True if the pod's owner is known from some report, however old.
+    /// True if the pod's owner is known from any report by the operator, even an outdated one.
     pub(super) knows_owner: bool,
     /// The pod's last reported state, merged with the annotations that the container runtime sent.
     pub(super) fact: Option<Arc<PodFact>>,
@@ -45,8 +44,9 @@ pub(in crate::eni_manager) struct Wishes {
     pub(super) own_claim: Option<ClaimName>,
 }
 
-/// Prepares an ADD for a decision: applies the network's definition, looks up the pod, and computes
-/// its address request. Returns a decision as the error if the ADD must already wait or fail.
+/// Prepares an ADD for the decision. It applies the network's CNI configuration, looks up the pod,
+/// and computes what the pod requests. If it is already clear that the ADD must wait or fail,
+/// returns that decision as an `Err`.
 pub(in crate::eni_manager) fn prepare(
     add: &mut Add,
     node: &Node,
@@ -73,9 +73,9 @@ pub(in crate::eni_manager) fn prepare(
 fn look_up(add: &Add, node: &Node, world: &World<'_>) -> Wishes {
     let (cluster, pod) = (&add.key.cluster, &add.request.pod);
     let lookup = world.facts.pod(cluster, &pod.namespace, &pod.name);
-    // If a PodNetworking rule may require a separate ENI, accept only a report of this exact pod. A
-    // lagging watch may still show an earlier pod with this name, whose labels must not choose this
-    // pod's security groups.
+    // If a PodNetworking rule may require a separate ENI, accept only a report of this exact pod.
+    // The operator's watch can lag, and still show an earlier pod with the same name. That pod's
+    // labels must not determine the new pod's security groups.
     let must_be_exact = |version| {
         missing_facts::will_be_reported(add, version)
             && pod_networking::isolating_rule(add, node, world).is_some()

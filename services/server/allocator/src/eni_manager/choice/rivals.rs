@@ -1,5 +1,6 @@
-//! Improves the error message of an ADD that waits for a shared claim which a running pod holds.
-//! That pod will not go away by itself, so the message explains how to change the workload.
+//! Improves the error message of an ADD that is waiting for a shared claim, when a running pod
+//! holds that claim. The running pod will not go away by itself, so the message explains how to
+//! change the workload.
 
 use super::Decision;
 use crate::eni_manager::state::World;
@@ -61,15 +62,16 @@ pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> D
     decision
 }
 
-/// Returns the number of pods for which the waiting pod's annotation lists addresses.
+/// Returns how many pods can get an address from the list in the waiting pod's address annotation.
 fn listed_count(add: &Add) -> Option<u32> {
     let said = add.wishes.request.asked.addresses.annotation()?;
     let count = AddressList::parse(&said.value).ok()?.pods();
     Some(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
-/// Returns the pod that holds the claim, if it is a different pod that has not been deleted, and
-/// its node is not known to be down.
+/// Returns the pod that holds the claim, if that pod appears to be running. It must be a different
+/// pod from the ADD's, and must not have been deleted. Returns `None` if its node is known to be
+/// down.
 fn running_holder<'a>(
     add: &Add,
     claim: &ClaimName,
@@ -102,8 +104,9 @@ fn running_holder<'a>(
     is_up.then_some((row, fact))
 }
 
-/// Returns advice on how to resolve a deadlock in which `holder` belongs to the same workload as
-/// the waiting pod. `addresses` is the number of static addresses that the workload has.
+/// Returns advice for resolving a deadlock, in which the waiting pod needs an address that another
+/// pod of the same workload (`holder`) has. `addresses` is the number of static addresses that the
+/// workload has.
 fn deadlock(add: &Add, holder: &PodFact, addresses: u32, world: &World<'_>) -> Option<String> {
     let workload = add.wishes.fact.as_ref()?.workload();
     let (kind, name) = workload

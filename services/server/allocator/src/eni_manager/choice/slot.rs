@@ -20,16 +20,18 @@ use berth_domain::workload::{renames_pods, stateful_set_of};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// How long a slot stays reserved for an ADD that has been proposed. By then the ledger has
-/// decided, so the slot is either taken or free again.
+/// How long a template's slot (numbered claim) stays reserved for an ADD after the allocation is
+/// proposed. By then the ledger has accepted or rejected the proposal, so the slot is either taken
+/// or free again.
 const PROMISE_MS: u64 = 1_000;
 /// The maximum number of pods that an error message names, to keep the message readable.
 const NAMED_MAX: usize = 3;
 
 /// The availability of one slot (a numbered claim of a template) for an ADD.
 enum Slot {
-    /// The ADD may take the slot now. The pod's own slot is preferred, and then a slot that is
-    /// reserved for this ADD. The claim is `None` if it has been deleted and must be created again.
+    /// The ADD may take the slot now. The first field ranks the free slots: the pod's own slot
+    /// comes first, followed by a slot that is reserved for this ADD. The second field is the
+    /// slot's claim, or `None` if the claim was deleted and must be created again.
     Free(Promised, Option<Arc<Claim>>),
     /// The slot is expected to become free at this monotonic time.
     Soon(u64),
@@ -86,8 +88,8 @@ pub(super) fn decide(
     let slots: Vec<Slot> = (0..template.slots)
         .map(|number| asked.state_of(template, number))
         .collect();
-    // Prefer the slot of the pod's ordinal even if the pod has no owner. It may be a StatefulSet's
-    // pod that was restored before the StatefulSet.
+    // Prefer the slot that matches the ordinal in the pod's name, even if the pod has no owner. The
+    // pod may belong to a StatefulSet that has not been restored from a backup yet.
     let restored = stateful_set_of(pod).filter(|_| owner.is_empty());
     let preferred = ordinal
         .or(restored.map(|(_, ordinal)| ordinal))
@@ -114,8 +116,9 @@ pub(super) fn decide(
     }
 }
 
-/// Handles a StatefulSet pod whose ordinal is beyond the template's slots. It never takes another
-/// pod's slot, even a free one. It waits, unless the template allows a dynamic address.
+/// Handles a StatefulSet pod whose ordinal is too high to have a slot (numbered claim) in the
+/// template. The pod never takes another pod's slot, even a free one. It gets a dynamic address if
+/// the template allows that, and otherwise waits.
 fn beyond_the_slots(template: &ClaimTemplate, number: u32, world: &World<'_>) -> Option<Decision> {
     let ClaimTemplate { name, slots, .. } = template;
     let reason = format!(
@@ -210,8 +213,9 @@ fn none_free(template: &ClaimTemplate, slots: Vec<Slot>, world: &World<'_>) -> O
 // === impl Asked ===
 
 impl Asked<'_> {
-    /// Returns a decision to wait briefly if the StatefulSet has not been reported yet. Its first
-    /// ordinal is needed, and may be reported just after its pods.
+    /// Returns a decision to wait briefly if the operator has not reported the pod's StatefulSet
+    /// yet. The StatefulSet's first ordinal is needed to find the pod's slot, and the StatefulSet
+    /// may be reported just after its pods.
     fn await_ordinals(&self, set: &str) -> Option<Decision> {
         let Self { add, world, .. } = *self;
         let ordinals = world
@@ -290,8 +294,8 @@ impl Asked<'_> {
         is_alike && held.is_some_and(|held| !uid.as_str().is_empty() && held.pod.uid == *uid)
     }
 
-    /// Decides the ADD for a slot whose claim was deleted by its release policy. The pod gets a new
-    /// address, which belongs to the slot from then on.
+    /// Decides the ADD for a template slot whose claim no longer exists, because the release policy
+    /// deleted it. The pod gets a new address, which belongs to the slot from then on.
     fn make(
         &self,
         template: &ClaimTemplate,

@@ -1,8 +1,8 @@
 //! Decides the ADD of a KubeVirt virtual machine's pod, and of any pod that refers to an IPAMClaim.
 //!
-//! Anyone who can create a pod can set its labels, annotations and owner. These therefore only show
-//! which virtual machine to check, and the `instance` module verifies that the pod really belongs
-//! to it.
+//! Anyone who can create a pod can set its labels, annotations and owner, so these cannot be
+//! trusted. They are used only to find out which virtual machine to check. The `instance` module
+//! then verifies that the pod really belongs to that machine.
 
 mod instance;
 mod takeover;
@@ -29,9 +29,9 @@ use std::sync::Arc;
 
 const REFERENCE: &str = "ipam-claim-reference";
 const STATUS: &str = "the IPAMClaim's status.ips";
-/// The pause between two checks for an object that the ADD is waiting for: first the short one, and
-/// the long one after `FACTS_LAG_MS`. Other controllers usually create these objects within
-/// moments.
+/// The pauses between checks for a Kubernetes object that the ADD is waiting for. The short pause
+/// applies at first, because other controllers usually create these objects within moments. The
+/// long pause applies after `FACTS_LAG_MS`.
 const LOOK_EVERY_MS: [u64; 2] = [25, 250];
 
 /// The result of one step of the decision. An `Err` holds a final decision, so that `?` can return
@@ -102,17 +102,17 @@ impl Case<'_> {
         }
     }
 
-    /// Makes a pod whose name looks like a virtual machine's wait until the operator has reported
-    /// it. Ordinary pods may start without that, but a virtual machine would lose its static
-    /// address until its next restart.
+    /// Makes the ADD wait until the operator has reported the pod, if the pod's name suggests that
+    /// it runs a virtual machine. Ordinary pods may start without the report. A virtual machine
+    /// that did so would lose its static address until its next restart.
     fn await_own_fact(&self) -> Step<()> {
         let (add, pod) = (self.add, &self.add.request.pod);
         if !pod.name.as_str().starts_with(VM_POD_PREFIX) {
             return Ok(());
         }
-        // Without the report, it is unknown which claim belongs to the pod. So if no reports are
-        // available at all, wait only if the namespace has claims of virtual machines or
-        // IPAMClaims.
+        // Without the operator's report, we cannot tell which claim belongs to the pod. But reports
+        // may be unavailable altogether. In that case, wait only if the namespace has claims that
+        // belong to virtual machines or IPAMClaims.
         let may_have_claim = || {
             self.world
                 .view
@@ -239,9 +239,9 @@ impl Case<'_> {
         Ok(Some(Decision::Find(plan)))
     }
 
-    /// Returns true if the virtual machine gets a static address without asking for one. It does
-    /// not if the address could not follow a live migration, because that would block migrations
-    /// which work with a new address.
+    /// Returns true if the virtual machine gets a static address without asking for one. This is
+    /// false if the address could not follow a live migration. A static address would then block
+    /// migrations that work fine with a new address.
     fn is_static_by_default(&self) -> bool {
         let rule = self.known.rule.as_ref();
         // Require that all of the network's vSwitches are usable in this zone. With a subnet per
@@ -260,8 +260,9 @@ impl Case<'_> {
     }
 
     /// Handles a virtual machine's pod that refers to a claim by key. Any pod in the namespace may
-    /// use such a claim. The pod must prove that it belongs to the machine only if it needs the
-    /// address as a migration's second sandbox.
+    /// use such a claim, so normally no proof is needed. The exception is the target pod of a live
+    /// migration, which shares the address with the source pod. It must prove that it belongs to
+    /// the machine.
     fn by_key(&self, name: &ClaimName, vm: &str) -> Step<Option<Decision>> {
         let claim = self.world.view.claim(name);
         match claim.filter(|claim| matches!(claim.state, ClaimState::Bound { .. })) {

@@ -1,9 +1,10 @@
-//! Verifies that a pod belongs to a VirtualMachineInstance, and admits the target pod of a live
-//! migration as a standby: a second sandbox for the same claim.
+//! Verifies that a pod belongs to a KubeVirt VirtualMachineInstance (VMI). It also admits the
+//! target pod of a live migration as a standby, which is a second sandbox for the same claim.
 //!
 //! KubeVirt names the target pod in `migrationState` only once that pod runs, which is after its
-//! ADD. Until then, the proof is that the instance lists the pod, and has a migration in progress.
-//! That is enough for a standby, but only `migrationState` can move the address.
+//! ADD. Until then, Berth accepts a weaker proof: the VMI lists the pod, and has a migration in
+//! progress. That is enough to become a standby. The address moves to the pod only once
+//! `migrationState` names it.
 
 use super::super::claim::{holder, verdict};
 use super::super::other_zone::check_zone;
@@ -94,9 +95,9 @@ impl Case<'_> {
         }
     }
 
-    /// Decides the ADD of a live migration's target pod, which shares the claim with the source pod
-    /// as a standby. Returns `None` if the pod is not a migration target, or the claim is not held
-    /// by another pod of the same instance.
+    /// Decides the ADD of a live migration's target pod. That pod becomes a standby, which shares
+    /// the claim with the source pod. Returns `None` unless the pod is a migration target, and
+    /// another pod of the same virtual machine holds the claim.
     pub(super) fn standby(&self, claim: &Claim, launcher: &Launcher) -> Step<Option<Decision>> {
         let ClaimState::Bound { key, .. } = &claim.state else {
             return Ok(None);

@@ -17,8 +17,9 @@ fn allows(plan: &Plan, vswitch: VSwitchId, addresses: &[IpAddr]) -> bool {
 }
 
 impl Case<'_> {
-    /// If the pod is the target of an imported virtual machine's first migration, returns (as
-    /// `Err`) the decision to first create a claim for the source pod's address.
+    /// Lets a virtual machine keep an imported address during its first live migration. The address
+    /// has no claim yet. So if the pod is the migration's target, this returns an `Err` with the
+    /// decision to first create a claim for the source pod's address.
     pub(super) fn keep_imported(
         &self,
         (name, policy): (&ClaimName, Policy),
@@ -49,8 +50,8 @@ impl Case<'_> {
                 .is_some_and(|instance| self.imported_source(instance).is_some())
     }
 
-    /// Returns the imported allocation of the same interface in the pod where the virtual machine
-    /// currently runs.
+    /// Finds the pod in which the virtual machine currently runs. Returns that pod's imported
+    /// allocation for the same interface as the ADD's, if it has one.
     fn imported_source(&self, instance: &VmInstanceFact) -> Option<&Allocation> {
         let (key, pod, view) = (&self.add.key, &self.add.request.pod, self.world.view);
         view.imported_launchers().find(|row| {
@@ -65,8 +66,8 @@ impl Case<'_> {
     }
 
     /// Handles a virtual machine that already had a claim for this interface before it got an
-    /// IPAMClaim. The old claim is used as long as a pod holds it, and is then renamed to `to`. The
-    /// decision is returned as `Err`.
+    /// IPAMClaim. While a pod holds the old claim, the ADD uses that claim. Once no pod holds it,
+    /// the claim is renamed to `to`. In both cases the decision is returned as an `Err`.
     pub(super) fn inherit(&self, to: &ClaimName, plan: &Plan, launcher: &Launcher) -> Step<()> {
         let earlier = self
             .of_vm(&launcher.vm)
