@@ -76,8 +76,8 @@ impl SourceRoutes {
                 continue;
             }
             let link = if outside.announce == Announce::Link {
-                // Skip the subnet if its interface is missing or down. The code that announces
-                // addresses already reports that problem.
+                // Skip the subnet if its interface is missing or down. That problem is already
+                // reported by the module `announce`.
                 let found = Interface::of_subnet(settings, &input.subnets, subnet);
                 let Some(link) = found.ok().filter(Interface::is_up) else {
                     continue;
@@ -167,9 +167,10 @@ impl SourceRoutes {
             let entry = kernel.reachability(router);
             self.liveness
                 .note(router, entry.is_confirmed(), entry.mac, now);
-            // Probe a router whose neighbour entry is not confirmed. Probe a confirmed router
-            // periodically only if this node has pods that use it. Nodes without such pods rely on
-            // the kernel's slower timers, so that a large cluster does not flood its router.
+            // Always probe a router whose neighbour entry is unconfirmed. If the entry is
+            // confirmed, probe periodically, but only if this node has pods that use the router.
+            // Other nodes rely on the kernel's slower timers, so that a large cluster does not
+            // flood its router.
             if !entry.is_confirmed() || carries_pods && self.liveness.is_due(router, now) {
                 kernel.solicit(router);
                 self.liveness.note_request(router, now);
@@ -194,8 +195,10 @@ pub fn remove() -> Result<(), Error> {
 }
 
 /// Switches reverse-path filtering from strict to loose mode if an IPv4 subnet's traffic uses
-/// several interfaces. A request to a NodePort can arrive on one interface while the route back
-/// from the pod points to another, and strict mode would drop it.
+/// several interfaces.
+///
+/// A request to a NodePort can then arrive on one interface, while the route back from the pod
+/// points to another. Strict mode would drop that request.
 fn loosen_filters(kernel: &mut Kernel, plans: &[Plan<'_>], routing: &Routing) -> Result<(), Error> {
     for plan in plans
         .iter()

@@ -12,9 +12,10 @@ use crate::model::error::{During, Error};
 
 pub const NFTABLES_TABLE: &str = "kube-proxy";
 const IPTABLES_CHAIN: &str = "KUBE-SERVICES";
-/// kube-proxy's metrics port. It reveals a running kube-proxy before its first sync, and after its
-/// rules have been flushed. The health port is not used, because replacements for kube-proxy serve
-/// that too.
+/// kube-proxy's metrics port. A listener on it reveals a running kube-proxy that has no rules,
+/// either before its first sync or after a flush.
+///
+/// The health port would not work for this, because replacements for kube-proxy listen on it too.
 const METRICS_PORT: u16 = 10249;
 const STEP: &str = "look for kube-proxy's rules";
 

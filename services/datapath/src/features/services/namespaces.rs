@@ -21,9 +21,9 @@ pub struct Namespaces {
     folder: PathBuf,
     node_cookie: Cookie,
     no_fallback: bpf::Map<Cookie, u32>,
-    /// The pods that have not opted out of Service translation, each with the cookie of its network
-    /// namespace. The key includes the time of the CNI ADD, because the same container may be added
-    /// again with a different namespace.
+    /// The pods that have not opted out of Service translation, each with the cookie (kernel ID) of
+    /// its network namespace. The key includes the time of the CNI ADD, because the same container
+    /// may be added again with a different namespace.
     pods: BTreeMap<(Owner, u64), (Attachment, Cookie)>,
 }
 
@@ -39,9 +39,13 @@ impl Namespaces {
         })
     }
 
-    /// Updates the eBPF map of translated namespaces. It then lists the node, and each of `pods`
-    /// that was already listed or for which `may_join` returns true. An error for one pod does not
-    /// affect the others.
+    /// Updates the eBPF map of the network namespaces in which Services are translated. Afterwards
+    /// the map lists:
+    /// - the node,
+    /// - each of `pods` that was already listed, and
+    /// - each of `pods` for which `may_join` returns true.
+    ///
+    /// An error for one pod does not affect the others.
     pub fn set<'a>(
         &mut self,
         maps: &mut Maps,
@@ -101,8 +105,10 @@ impl Namespaces {
         missing.try_for_each(|(cookie, name)| maps.namespaces.insert(&cookie, &bpf::name(name)))
     }
 
-    /// Returns the pods whose traffic all passes through the node's network stack. Other pods use a
-    /// different interface and source address for a backend than for a Service.
+    /// Returns the pods that send all their traffic through a veth to the node.
+    ///
+    /// The other pods reach a Service through the node, but reach a backend directly. Translating
+    /// at the socket would therefore change their outgoing interface and source address.
     pub fn veth_pods(&self) -> impl Iterator<Item = (Cookie, &Attachment)> {
         let pods = self.pods.values().map(|(pod, cookie)| (*cookie, pod));
         pods.filter(|(_, pod)| pod.request.mode.direct().is_none())
@@ -124,8 +130,10 @@ impl Namespaces {
 }
 
 /// Returns true if the pod's connections to Services pass through the node, where kube-proxy can
-/// handle them. A pod that sends directly through an ENI passes the node only for the CIDRs that it
-/// routes there.
+/// handle them.
+///
+/// A pod that has its own path to an ENI normally bypasses the node. Such a pod reaches kube-proxy
+/// only if it has routes that lead through the node.
 pub fn reaches_kube_proxy(pod: &Attachment) -> bool {
     let mut routes = pod.request.routes.iter();
     pod.request.mode.direct().is_none()
@@ -139,9 +147,11 @@ pub fn open(pods: &[Attachment]) -> impl Iterator<Item = Namespace> {
     Namespace::current().into_iter().chain(pods)
 }
 
-/// Returns the cookie of the calling thread's network namespace. Safe Rust has no call that reads
-/// `SO_NETNS_COOKIE`, so this connects a UDP socket, and the eBPF `connect` program writes the
-/// cookie to a map. No packet is sent.
+/// Returns the cookie (kernel ID) of the calling thread's network namespace.
+///
+/// Safe Rust has no call that reads `SO_NETNS_COOKIE`. So this connects a UDP socket, which
+/// triggers the eBPF `connect` program, and that program writes the cookie to a map. No packet is
+/// sent.
 fn cookie(folder: &Path) -> Result<Cookie, Error> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).during("open a socket")?;
     let probe = Probe {

@@ -1,6 +1,7 @@
-//! Tracks the "plain" pods, whose network configuration is still exactly as Berth created it. On a
-//! node with kube-proxy, Services are translated at the socket only for these pods, because a pod's
-//! own rules and routes expect to see the Service's address.
+//! Tracks the "plain" pods, whose network configuration is still exactly as Berth created it.
+//!
+//! On a node with kube-proxy, Services are translated at the socket only for these pods. If a pod
+//! adds its own rules or routes, they expect to see the Service's address, not a backend's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,8 +19,9 @@ use crate::kernel::{Kernel, bpf};
 use crate::model::error::{During, Error};
 use crate::{Attachment, Host};
 
-/// How often pods are polled for changes that cause no notification: the use of iptables-legacy
-/// from outside the cgroup, and the deletion of a network namespace.
+/// How often pods are polled for two changes that cause no notification:
+/// - A process outside the monitored cgroup has used iptables-legacy in the pod.
+/// - The pod's network namespace has been deleted.
 const SWEEP_EVERY: Duration = Duration::from_secs(3);
 
 /// Maintains the eBPF map of pods that have not changed their own network configuration. It has its
@@ -33,9 +35,12 @@ pub struct PlainPods {
 #[derive(Debug)]
 struct State {
     map: bpf::Map<Cookie, PodAddresses>,
-    /// The pods that have been examined, keyed by namespace cookie. The value is `None` if the pod
-    /// has changed its network configuration. That state is permanent, so a service mesh is not
-    /// bypassed while it rewrites its rules.
+    /// The pods that have been examined, keyed by the cookie (kernel ID) of their network
+    /// namespace.
+    ///
+    /// The value is `None` if the pod has changed its network configuration. It then stays `None`
+    /// for good. Otherwise a service mesh could be bypassed at a moment when it is rewriting its
+    /// rules.
     pods: BTreeMap<Cookie, Option<(Attachment, NamespaceWatch)>>,
     swept_at: Instant,
 }
@@ -127,14 +132,17 @@ impl PlainPods {
         Ok(())
     }
 
-    /// Runs `open`, which opens a raw socket in a pod, and then restores the pod's entry in the
-    /// eBPF map. The eBPF programs delete that entry when they see a raw socket, because
-    /// iptables-legacy uses one.
+    /// Runs `open`, which opens a raw socket in a pod, without losing the pod's entry in the eBPF
+    /// map of unmodified pods.
+    ///
+    /// The eBPF programs delete that entry whenever a raw socket is opened, because it may mean
+    /// that iptables-legacy is adding rules. So this function restores the entry afterwards.
     pub fn keeping<T>(&self, cookie: Cookie, open: impl FnOnce() -> T) -> T {
         let map = &mut self.state().map;
         let before = map.get(&cookie);
         let opened = open();
-        // Ignore errors. The only effect is that kube-proxy handles this pod's Services.
+        // Ignore errors. If the entry is not restored, kube-proxy simply handles this pod's
+        // Services.
         drop(before.map(|addresses| map.insert(&cookie, &addresses)));
         opened
     }

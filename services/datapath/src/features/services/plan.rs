@@ -97,8 +97,8 @@ pub fn plan(service: &ServiceFact, slices: &[&EndpointSliceFact], topology: &Top
         }
     }
     // If the `kubernetes` Service has no backends, leave it to kube-proxy instead of refusing
-    // connections. A cluster's only API server removes its endpoint when it stops. Refusing
-    // connections would then keep the operator from ever seeing that it is back.
+    // connections. This happens when a cluster's only API server stops and removes its endpoint. If
+    // we refused connections, Berth's operator could never learn that the API server is back.
     if (service.namespace.as_str(), service.name.as_str()) == ("default", "kubernetes") {
         plan.retain(|_, target| !target.backends.is_empty());
     }
@@ -190,9 +190,9 @@ impl PortPlanner<'_> {
         })
     }
 
-    /// Handles NodePorts with `externalTrafficPolicy: Local`. For each node that has usable
-    /// endpoints, returns the node's addresses and those endpoints. A client that connects to that
-    /// node reaches only them.
+    /// Computes the NodePort backends for `externalTrafficPolicy: Local`, where a client reaches
+    /// only the endpoints on the node that it connects to. For each node that has usable endpoints,
+    /// returns the node's addresses and those endpoints.
     fn local_node_ports(&self) -> impl Iterator<Item = (&[IpAddr], Target)> {
         let mut by_node = BTreeMap::<&str, Vec<Candidate<'_>>>::new();
         if self.service.external_local && self.port.node_port != 0 {
@@ -206,9 +206,12 @@ impl PortPlanner<'_> {
         })
     }
 
-    /// Applies topology hints. Returns the ready endpoints hinted for this node, or else those
-    /// hinted for its zone, or else all usable endpoints. Hints are used only if every ready
-    /// endpoint has one.
+    /// Applies topology hints, and returns the first of these lists that is not empty:
+    /// - the ready endpoints whose hints name this node
+    /// - the ready endpoints whose hints name this node's zone
+    /// - all usable endpoints
+    ///
+    /// Hints are used only if every ready endpoint has one.
     fn nearest(&self) -> Vec<SocketAddr> {
         let hinted = |hints: fn(&ServiceEndpoint) -> &[String], own: &String| {
             let mut all = self.candidates.iter().filter(|(_, one)| one.ready);

@@ -1,6 +1,8 @@
-//! Resets TCP connections whose Service backend is gone. With kube-proxy, the next packet would
-//! reach another backend, which would send a reset. A socket that was translated by eBPF keeps
-//! sending to the old address instead.
+//! Resets TCP connections whose Service backend is gone.
+//!
+//! With kube-proxy, the client's next packet would reach another backend, which would answer with a
+//! reset. But a socket that eBPF has translated keeps sending to the old backend's address. So the
+//! agent has to send the reset itself.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,11 +16,12 @@ use crate::kernel::bpf::Map;
 use crate::kernel::tcp::{Ends, Inspector, Progress};
 use crate::model::error::{During, Error};
 
-/// How often to scan for connections to dead backends even if no endpoints have changed. The
-/// servers can release a pod's address while the operator is down and reports no changes.
+/// How often to scan for connections to dead backends even if no endpoints have changed. Endpoint
+/// changes are not reported while Berth's operator is down, but the servers can still release a
+/// pod's address during that time.
 const SCAN_EVERY: Duration = Duration::from_secs(5);
-/// The tolerance for how long the kernel reports a peer to have been silent. The kernel measures
-/// this in clock ticks of up to 10 ms.
+/// The margin of error in the kernel's report of how long a TCP peer has been silent. The kernel
+/// measures that time in clock ticks of up to 10 ms.
 const CLOCK_TICKS: Duration = Duration::from_millis(20);
 /// The maximum number of connections to read in one scan. The kernel restarts a map iteration if
 /// the current entry is deleted, so without a limit it might never end.
@@ -120,8 +123,9 @@ impl Services {
         Ok(())
     }
 
-    /// Resets those of the `suspects` that have really lost their backend, and returns how many.
-    /// The calling thread must be in their network namespace.
+    /// Checks which of the connections in `suspects` have really lost their backend, and resets
+    /// them. Returns the number of resets. The calling thread must be in the connections' network
+    /// namespace.
     fn reset_lost(
         &self,
         connections: &mut Connections,

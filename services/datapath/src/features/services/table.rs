@@ -1,9 +1,10 @@
-//! Keeps a copy of the Service maps, and orders the writes that change a frontend while sockets are
-//! using it. This module does no I/O.
+//! Keeps a copy of the eBPF maps for Services, and works out a safe order for updating them while
+//! sockets are using them. This module does no I/O.
 //!
-//! An eBPF program first reads a frontend's header, which holds the number of backends, and then
-//! reads one of that many slots. The writes are ordered so that, after each one, all of those slots
-//! hold a backend from either the old or the new list.
+//! Each frontend (an address and port of a Service) has a header, which holds the number of
+//! backends, and one slot per backend. An eBPF program reads the header and then picks one of the
+//! slots that it counts. After every single write, each of those slots must hold a backend from
+//! either the old or the new list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -119,9 +120,11 @@ impl Entries {
         }
     }
 
-    /// Returns the writes that change these entries to `wanted`, in a safe order. First come the
-    /// entries that the new header needs, then the header, and then the removal of entries that
-    /// only the old header needed.
+    /// Returns the writes that change these entries to `wanted`. They are ordered so that the eBPF
+    /// programs never see a missing entry:
+    /// 1. Write the entries that the new header needs.
+    /// 2. Write the header.
+    /// 3. Remove the entries that only the old header needed.
     fn writes(&self, frontend: Frontend, wanted: Option<(&str, &Target)>) -> Vec<Write> {
         let backends = wanted.map_or(&[][..], |(_, target)| &target.backends);
         let header = wanted.map(|(service, target)| Header {

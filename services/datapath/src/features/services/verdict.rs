@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use crate::kernel::tcp::Progress;
 
-/// How long a socket must retransmit without a reply before it is reset, if its backend has very
-/// likely terminated.
+/// How long to wait before resetting a connection whose backend has very likely terminated. The
+/// socket must have been retransmitting without a reply for this long.
 const SHORT_WAIT: Duration = Duration::from_secs(1);
-/// How long a socket must retransmit without a reply before it is reset, if the backend may still
-/// be alive. For example, the pod may only have lost its label while the network has a fault.
+/// How long to wait before resetting a connection whose backend may still be alive. The socket must
+/// have been retransmitting without a reply for this long.
+///
+/// The wait is long because the signs can mislead. For example, a pod leaves the endpoints when its
+/// label is removed, and a network fault may cause retransmissions at the same time.
 const LONG_WAIT: Duration = Duration::from_secs(20);
 
 /// The signs that a Service backend is gone.
@@ -27,9 +30,10 @@ pub struct Evidence {
 /// how long the socket has been retransmitting without a reply.
 pub fn is_lost(evidence: Evidence, socket: Progress, retrying_for: Duration) -> bool {
     match (evidence.is_unlisted, evidence.has_left) {
-        // The backend is certainly gone. Unless the socket is retransmitting, do not reset it while
-        // it has unread data or after the peer has closed it. An application that only reads then
-        // gets all its data and a normal end of stream.
+        // The backend is certainly gone, so reset the connection at once if the socket is
+        // retransmitting. Otherwise, do not reset it if it has unread data or the peer has closed
+        // it. That way, an application that only reads gets all its data and a normal end of
+        // stream.
         (true, true) => socket.is_retrying || !socket.is_closed_by_peer && !socket.has_unread_data,
         (false, false) => false,
         _ if socket.is_closed_by_peer => retrying_for >= SHORT_WAIT,

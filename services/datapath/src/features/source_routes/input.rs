@@ -86,8 +86,8 @@ impl Input {
             } else {
                 cluster.insert(subnet);
             }
-            // Use an address on another node as the sample. A local address may be warm
-            // (pre-allocated but unused), and the node has no route to those.
+            // Use an address on another node as the sample. A local address may be pre-allocated
+            // but not yet used by a pod, and the node has no route to such an address.
             let remote = state
                 .addresses_in(subnet)
                 .find(|pod| state.is_local(*pod) == Some(false));

@@ -28,9 +28,10 @@ struct Record {
 }
 
 impl Liveness {
-    /// Sets the routers to track, and discards the records of all others. A router that is `in_use`
-    /// by the kernel's routes counts as having replied, because it replied to an earlier agent
-    /// process.
+    /// Sets the routers to track, and discards the records of all others.
+    ///
+    /// `in_use` holds the routers that the kernel's routes already use. They count as having
+    /// replied, because an earlier agent process chose them only after a reply.
     pub fn watch(
         &mut self,
         routers: impl Iterator<Item = Neighbour>,

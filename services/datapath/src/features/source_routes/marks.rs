@@ -1,6 +1,6 @@
-//! Builds the nftables table that marks pod packets whose source NAT will change to the node's
-//! address. Marked packets use the node's normal routes instead of the source-based ones. This
-//! module does no I/O.
+//! Builds the nftables table that exempts some pod packets from source-based routing. These are the
+//! packets that NAT will give the node's address as their source. The table marks them, and marked
+//! packets use the node's normal routes. This module does no I/O.
 
 use std::net::IpAddr;
 
@@ -87,8 +87,10 @@ pub fn table(plans: &[Plan<'_>], routing: &Routing) -> Table {
     table
 }
 
-/// Returns the node's addresses for which marking keeps a masqueraded connection on its current
-/// interface. This matters because the kernel ends a masqueraded connection when its outgoing
+/// Returns the node's addresses whose masqueraded connections can safely be marked.
+///
+/// Marking makes a connection use the node's normal routes. That is safe only if the connection
+/// stays on the same interface, because the kernel ends a masqueraded connection when its outgoing
 /// interface changes.
 fn masquerading_addresses(plan: &Plan<'_>, routing: &Routing) -> Vec<IpAddr> {
     let like = plan.subnet.addr();

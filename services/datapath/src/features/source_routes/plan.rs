@@ -88,17 +88,17 @@ impl<'a> Plan<'a> {
             if self.keeps(route, input) {
                 self.routes.entry(route.to).or_default();
             } else if !has_gateway(route) {
-                // Send traffic for this directly connected LAN through the routers, with an
-                // explicit route. Otherwise a less specific route that the pods also use, such as a
-                // VPN's, would capture the LAN's traffic.
+                // Add an explicit route that sends traffic for this directly connected LAN through
+                // the routers. Without it, a less specific route in this table, such as a VPN's,
+                // could capture that traffic.
                 self.routes
                     .entry(route.to)
                     .or_insert_with(|| through_routers.clone());
             }
         }
-        // A neighbour with a node's MAC address is a floating address, such as kube-vip's, so use
-        // the node's normal routes for it. That node replies directly, so the router would see only
-        // one direction of the connection.
+        // If a neighbour has the MAC address of a cluster node, it is a floating address on that
+        // node, such as kube-vip's. Use the normal routes for it. That node replies directly, so
+        // the router would see only one direction of the connection.
         for &(address, mac) in &routing.neighbours {
             if input.node_macs.contains(&mac) && is_like(address, like) && !is_link_local(address) {
                 self.routes.insert(address.into(), NextHops::new());
@@ -125,8 +125,8 @@ impl<'a> Plan<'a> {
     /// Returns true if the pods should also use this route from the node's main table, instead of
     /// sending the traffic to their subnet's routers.
     fn keeps(&self, route: &Paths, input: &Input) -> bool {
-        // Keep routes that do not use the routers' LANs: those of bridges, VPNs and additional
-        // network cards, and routes that reject packets.
+        // Keep a route that uses none of the routers' LANs. Examples are the routes of bridges,
+        // VPNs and additional network cards, and routes that reject packets.
         if !route.hops.iter().any(|hop| self.lans.contains(&hop.link)) {
             return true;
         }

@@ -46,9 +46,9 @@ pub fn of_way_out(
     let remedy = format!(
         "`berthctl vswitch set {vswitch} --router ADDRESS` (on Kubernetes: `routers` in the Helm value subnets or the VSwitch object)"
     );
-    // Report an unresponsive router only if it seems to be needed: routing is asymmetric, it
-    // replied earlier, or it is outside the subnet. Many subnets name a gateway only to keep that
-    // address from being assigned.
+    // Many subnets name a gateway only to keep that address from being assigned. So report an
+    // unresponsive router only if it seems to be needed. That is the case if routing is asymmetric,
+    // if the router replied earlier, or if it is outside the subnet.
     if let Some(router) = candidates
         .named
         .filter(|router| liveness.is_silent(*router))
@@ -111,9 +111,11 @@ pub fn of_way_out(
     Some(Problem::new(Reason::AsymmetricRoute, message))
 }
 
-/// Finds a LAN whose hosts reach the pods through a router, while the pods reply to those hosts
-/// directly. The candidates are the networks on the interfaces where the subnet's packets arrive.
-/// Their hosts use a router if the subnet is not part of any of these networks.
+/// Looks for a LAN with asymmetric routing: its hosts reach the pods through a router, but the pods
+/// reply to them directly.
+///
+/// It checks the networks on the interfaces where the subnet's packets arrive. If the subnet is not
+/// part of any of these networks, their hosts must be using a router.
 fn lan_answered_directly(
     kernel: &mut Kernel,
     candidates: &Candidates<'_>,
@@ -146,8 +148,9 @@ fn lan_answered_directly(
     })
 }
 
-/// Reports other programs' source-based routing rules that divert pod-to-pod traffic. This happens
-/// when the default route in a rule's table also captures packets for other pods.
+/// Reports routing rules of other programs that send pod-to-pod traffic out of the cluster. Such a
+/// rule matches the pods' source addresses, and looks up a table whose default route also captures
+/// packets for other pods.
 pub fn of_foreign_rules(
     host: &Host,
     kernel: &mut Kernel,

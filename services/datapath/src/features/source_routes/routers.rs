@@ -22,13 +22,14 @@ pub struct Candidates<'a> {
     pub outside: &'a Outside,
     /// The indexes of the interfaces on which packets for the subnet arrive.
     pub inputs: BTreeSet<u32>,
-    /// The router configured for the vSwitch. It is `None` if no router is configured, or if the
-    /// router cannot be directly connected to this node.
+    /// The router that is configured for the vSwitch. This is `None` if there is none, or if its
+    /// address is not on any network that this node is directly connected to.
     pub named: Option<Neighbour>,
     /// The directly connected eBGP peers, both IPv4 and IPv6, with the state of their sessions.
     peers: Vec<(Neighbour, SessionState)>,
-    /// The node's default gateways that share a link with a BGP peer and have the subnet's IP
-    /// family. A gateway is used only if its IP or MAC address shows that it is one of the peers.
+    /// The node's default gateways that might be one of the BGP peers. They share a link with a
+    /// peer, and have the subnet's IP family. A gateway is used only if its IP or MAC address
+    /// matches a peer's.
     gateways: Routers,
 }
 
@@ -103,9 +104,13 @@ impl<'a> Candidates<'a> {
         peers.chain(self.named).chain(self.gateways.iter().copied())
     }
 
-    /// Chooses the routers for the subnet: the configured router if it responds, or else the
-    /// responding BGP peers that have this node's routes. An empty result means that the node's
-    /// normal routes apply. `in_use` holds the routers in the kernel's current routes.
+    /// Chooses the routers through which the subnet's packets leave the node.
+    ///
+    /// The configured router is used if it answers ARP or ND probes. Otherwise, this chooses the
+    /// BGP peers that answer and that have routes to this node. An empty result means that the
+    /// node's normal routes apply.
+    ///
+    /// `in_use` holds the routers that the kernel's routes currently use.
     pub fn choose(&self, liveness: &Liveness, in_use: &Routers) -> Routers {
         if let Some(named) = self.named.filter(|named| liveness.answers(*named)) {
             return [named].into();
