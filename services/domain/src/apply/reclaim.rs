@@ -1,6 +1,8 @@
-//! Takes back a node's pre-allocated addresses, so that they become free. It can also end an
-//! address's cooling period early, or free a withheld address, for the pod or claim that used or
-//! still uses it.
+//! Takes back a node's pre-allocated addresses, so that they become free.
+//!
+//! The command can also make an address available to the pod or claim that had it before. It then
+//! ends the address's cooling period early, or frees an address that was marked as used outside
+//! Berth.
 
 use super::bind::addresses::is_ours;
 use super::{Context, Decided, Decision, SETTLE_MS, expire, given, recovering, withhold};
@@ -12,9 +14,9 @@ use crate::row::{AddressState, Change, NO_NODE};
 use crate::version::OWNERS;
 use std::net::IpAddr;
 
-/// Returns the earliest ledger time at which a released address's cooling period may be cut short,
-/// because the old sandbox's interface is certainly gone. Returns `None` if the address is not
-/// cooling, or its period cannot be shortened.
+/// Returns the ledger time from which a released address can be reused, even if its cooling period
+/// is not over. By that time, the old sandbox's interface is certainly gone. Returns `None` if the
+/// address is not cooling, or if its period cannot be shortened.
 pub fn settled_at_ms(ledger: &Ledger, address: IpAddr) -> Option<u64> {
     let Some(AddressState::Cooling {
         until_ms,
@@ -50,8 +52,9 @@ pub(super) fn decide(context: &Context, command: &Reclaim) -> Decided {
                 if planted::has(Planted::LendingIgnored)
                     && *node == command.node
                     && eni.is_none() => {}
-            // Free a pre-allocated address, except during a recovery, when a pod may be using it.
-            // An address on a managed ENI does not match here, because a cloud job must remove it.
+            // Free a pre-allocated address. This is refused during a recovery, because a pod may be
+            // using the address. Addresses on an ENI that Berth manages are excluded, because only
+            // a cloud job can remove them.
             Some(AddressState::Idle { node, eni })
                 if *node == command.node && !is_ours(context, *node, eni.as_ref()) =>
             {

@@ -15,9 +15,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The minimum number of revisions that a recovery skips. IDs are derived from revisions and
-/// clients remember both, so those that the lost cluster issued after the backup must not be
-/// reused. At 10,000 changes per second, using up this many takes three years.
+/// The minimum number of revisions that a recovery skips.
+///
+/// Clients may remember revisions, and IDs derived from them, that the lost cluster issued after
+/// the backup. The recovered cluster must not issue these again. At 10,000 changes per second, a
+/// cluster would need three years to use up this many revisions.
 pub const JUMP_MIN: u64 = 1 << 40;
 /// An upper bound on the revisions that any cluster can produce in a millisecond.
 const REVISIONS_PER_MS: u64 = 1_000;
@@ -88,9 +90,9 @@ pub(super) fn decide(
     })
 }
 
-/// Returns the restore time to record, which orders clusters that descend from the same
-/// installation. It never decreases, so a slow clock cannot make a restored cluster look older than
-/// its source.
+/// Returns the restore time to record. If several clusters come from the same installation, this
+/// time shows which is the newest. It never decreases, so a slow clock cannot make a restored
+/// cluster look older than the cluster that it was restored from.
 fn restored_wall_ms(context: &Context, kind: RecoveryKind) -> u64 {
     let before = context.ledger.position();
     if kind == RecoveryKind::RolledBack {
@@ -128,18 +130,20 @@ fn check(context: &Context, command: &Recover) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Returns the cluster IDs from before earlier recoveries, which old ENIs may still be tagged with.
-/// The list is empty below cluster version 3, which has no ENIs, and whose servers could not read
-/// the field.
+/// Returns the IDs that the cluster had before earlier recoveries. Old ENIs may still be tagged
+/// with them.
+///
+/// Below cluster version 3, the list is empty. Such clusters have no ENIs, and their servers could
+/// not read the field.
 fn earlier(context: &Context) -> Vec<ClusterId> {
     let before = context.ledger.recovery();
     let before = before.filter(|_| context.ledger.version() >= CLOUD);
     before.map_or_else(Vec::new, |row| row.formers().cloned().collect())
 }
 
-/// Deletes all cloud jobs, and the rows of ENIs that were being created or deleted. Their changes
-/// may have been completed or undone since the backup, so the real state must be read from the
-/// cloud again. Attached and detached ENIs keep their rows.
+/// Deletes all cloud jobs, and the rows of ENIs that were being created or deleted. These
+/// operations may have been completed or undone since the backup. So their real state must be read
+/// from the cloud again. ENIs that are attached, or detached and kept, stay in the ledger.
 fn forget_jobs(context: &Context, changes: &mut Vec<Change>) {
     let free = AddressState::Free {
         since: context.revision,
@@ -182,8 +186,8 @@ fn forget_jobs(context: &Context, changes: &mut Vec<Change>) {
     }
 }
 
-/// If the job is moving an ENI with static addresses, returns that ENI marked as detached. The next
-/// pod that needs the addresses takes the ENI from wherever it really is.
+/// If the job is moving an ENI with static addresses, returns that ENI as being on no node. When a
+/// pod next needs the addresses, the ENI is moved from wherever it really is.
 fn kept_on(context: &Context, job: &Job) -> Option<OnEni> {
     let moves = job.work == Work::MoveEni;
     let is_claims = |at: &IpAddr| context.ledger.claim_with(*at).is_some();
@@ -191,8 +195,9 @@ fn kept_on(context: &Context, job: &Job) -> Option<OnEni> {
     (moves && job.addresses.iter().any(is_claims)).then_some(OnEni { node: NO_NODE, eni })
 }
 
-/// If the ENI carries only the addresses of one unused claim, records them as being on a detached
-/// ENI and returns true. Such an ENI may have moved to another node since the backup.
+/// Handles an ENI that carries only the addresses of one claim without a pod. Such an ENI may have
+/// moved to another node since the backup, so its addresses are recorded as being on no node.
+/// Returns false, and changes nothing, for any other ENI.
 fn held_alone(context: &Context, changes: &mut Vec<Change>, eni: &Eni) -> bool {
     let ledger = context.ledger;
     let (Some(claim), Some(id)) = (ledger.claim_with(eni.primary), &eni.id) else {
@@ -214,8 +219,8 @@ fn held_alone(context: &Context, changes: &mut Vec<Change>, eni: &Eni) -> bool {
     true
 }
 
-/// Deletes the sandboxes that nodes reported in an earlier recovery and that were never adopted,
-/// because every node now reports again.
+/// Deletes the sandboxes that nodes reported in an earlier recovery, and that never became
+/// allocations. Every node now reports its sandboxes again.
 fn forget_strays(context: &Context, changes: &mut Vec<Change>) {
     let ledger = context.ledger;
     let mut seen = BTreeSet::new();

@@ -129,8 +129,8 @@ fn place(
     };
     let after = match &before {
         Some(AddressState::Held { claim, .. }) => held(*claim),
-        // A job is trying to add the claim's addresses to an ENI. The cloud will refuse that while
-        // this ENI has them, so record them here instead.
+        // A job is trying to add the claim's addresses to some ENI. The cloud will refuse that,
+        // because the recovered ENI already has them. So record them on the recovered ENI instead.
         Some(AddressState::Reserved { job, .. })
             if let Some(claim) = ledger.claim_with(address)
                 && claim
@@ -170,9 +170,9 @@ fn place(
         .then(|| Change::address(row.vswitch, address, before, Some(after))))
 }
 
-/// Checks that the ENI fits its node: the node is in a pool, the VLAN ID is unused, and the
-/// addresses are within the limit. Outdated entries in the ledger count too, until the audit has
-/// removed them.
+/// Checks that the ENI fits its node. The node must be in a pool, the VLAN ID must be unused, and
+/// the number of addresses must be within the limit. Outdated addresses and ENIs in the ledger
+/// count too, until the audit has removed them.
 fn check_room(
     context: &Context,
     command: &AdoptEni,
@@ -214,8 +214,9 @@ fn check_room(
     Ok(())
 }
 
-/// Returns the changes that remove the newly placed addresses from the jobs that were assigning
-/// them. Such a job continues with a new idempotency token, or ends if it has no addresses left.
+/// Some addresses in `changes` may belong to a job that was still trying to assign them. Returns
+/// the changes that take them out of that job. The job then continues with a new idempotency token,
+/// or ends if it has no addresses left.
 fn relieved_jobs(context: &Context, changes: &[Change]) -> Vec<Change> {
     let is_placed = |at: &IpAddr| {
         changes.iter().any(|change| matches!(change, Change::Address { address, before: Some(AddressState::Reserved { .. }), .. } if address == at))

@@ -1,5 +1,6 @@
-//! Shared logic for recoveries: what is refused while one is open, how it closes, and how strays
-//! end. A stray is a reported sandbox that did not fit the restored ledger.
+//! Shared logic for recoveries, such as a restore from a backup. It decides what is refused while a
+//! recovery is open, and when the recovery closes. It also removes strays, which are reported
+//! sandboxes that did not fit the restored ledger.
 
 use super::Context;
 use super::ending;
@@ -23,8 +24,9 @@ pub(super) fn none_open(context: &Context) -> Result<(), Refusal> {
     }
 }
 
-/// Returns an error while a recovery is open, or if it closed without this node's report. Addresses
-/// that look unused on the node's ENIs may then be in use.
+/// Returns an error while a recovery is open, or if the recovery closed without a report from this
+/// node. In both cases, pods may be using addresses on the node's ENIs that look unused in the
+/// ledger.
 pub(super) fn has_reported(context: &Context, node: NodeId) -> Result<(), Refusal> {
     none_open(context)?;
     match context.ledger.silent_nodes().find(|row| row.id == node) {
@@ -36,8 +38,11 @@ pub(super) fn has_reported(context: &Context, node: NodeId) -> Result<(), Refusa
     }
 }
 
-/// Refuses a cloud job for an ENI that the recovered ledger may not change yet (see [`CloudGate`]).
-/// Such a job would also keep a node's late report from taking the job's addresses.
+/// Refuses a cloud job for an ENI that must not be changed yet, because its row may be outdated
+/// after a recovery (see [`CloudGate`]).
+///
+/// A job would also tie up its addresses. If the node later reported pods with those addresses, the
+/// ledger could not give them to those pods.
 pub(super) fn may_change(
     context: &Context,
     node: NodeId,
@@ -53,8 +58,8 @@ pub(super) fn may_change(
     })
 }
 
-/// Refuses to detach an ENI that a node has reported a pod on, even if the ledger has none of that
-/// pod's addresses on the ENI.
+/// Refuses to detach an ENI if a node has reported a running pod on it. This applies even if the
+/// ledger does not list any of that pod's addresses on the ENI.
 pub(super) fn has_no_unlisted_pod(context: &Context, eni: &Eni) -> Result<(), Refusal> {
     if context.ledger.version() < INTEGRITY || !context.ledger.has_unlisted_pod(eni) {
         return Ok(());
@@ -67,8 +72,8 @@ pub(super) fn has_no_unlisted_pod(context: &Context, eni: &Eni) -> Result<(), Re
     })
 }
 
-/// Returns the change that records that a pool's node has reported its pods in the current
-/// recovery. The [`CloudGate`] then allows changes to that node's ENIs.
+/// Returns the change that marks a node as having reported its pods in the current recovery. The
+/// [`CloudGate`] then allows changes to that node's ENIs. Only nodes in a pool get this mark.
 pub(super) fn reported(context: &Context, id: NodeId) -> Option<Change> {
     let before = context
         .ledger
@@ -106,8 +111,8 @@ pub(super) fn settle(context: &Context, changes: &mut Vec<Change>, node: NodeId)
     }
 }
 
-/// Returns the change that closes an in-place recovery whose wait for reports has timed out, if
-/// there is one.
+/// If a recovery in the running cluster has waited too long for the nodes' reports, returns the
+/// change that closes it.
 pub(super) fn time_out(context: &Context) -> Option<Change> {
     let recovery = context.ledger.recoveries.open()?;
     recovery
@@ -224,9 +229,11 @@ fn release(context: &Context, changes: &mut Vec<Change>, address: IpAddr) -> Opt
     claim
 }
 
-/// Returns the change that delays a claim's next pod after a reported sandbox with its address has
-/// ended, because that sandbox's interface may outlive its DEL. If `own` is true, the sandbox was
-/// the claim's own pod, so the claim's TTL restarts too.
+/// Returns the change that makes a claim's next pod wait. Call this when a sandbox has ended that
+/// was reported at the claim's address after a restore. The wait is needed because that sandbox's
+/// interface may outlive its DEL.
+///
+/// If `own` is true, the sandbox was the claim's own pod, so the claim's TTL restarts too.
 pub(super) fn settled(
     context: &Context,
     claim: &Arc<Claim>,
@@ -272,8 +279,8 @@ pub(super) fn is_own(
     claim.name.admits(key, pod, context.ledger.version())
 }
 
-/// Describes a sandbox other than `own` that a node reported after a restore as using one of these
-/// addresses. Returns `None` if there is none.
+/// Checks whether, after a restore, a node has reported a sandbox that uses one of these addresses.
+/// If so, returns a description of that sandbox. The sandbox `own` is ignored.
 pub(super) fn other_user(
     context: &Context,
     addresses: &[IpAddr],

@@ -1,5 +1,5 @@
-//! Registers a server as a cluster member, or updates its endpoints. A server with a wiped or
-//! different data directory cannot take over an existing member's ID.
+//! Registers a server as a cluster member, or updates its endpoints. If a server's data directory
+//! was wiped or replaced, the server cannot register under its old member ID.
 
 use super::{Context, Decided, Decision, invalid};
 use crate::command::{RegisterMember, Vote};

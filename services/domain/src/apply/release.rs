@@ -1,5 +1,6 @@
 //! Applies a DEL, which releases the addresses of a pod interface. A DEL for an unknown interface
-//! succeeds too, and leaves a tombstone that blocks a delayed ADD.
+//! succeeds too. It is recorded in a tombstone, so that a delayed ADD for that interface is
+//! refused.
 
 use super::ending::{self, Ending};
 use super::{Context, Decided, Decision, SETTLE_MS, ahead, invalid, recovering, session};
@@ -10,8 +11,9 @@ use crate::planted::{self, Planted};
 use crate::row::{Allocation, Change, Stray};
 use std::sync::Arc;
 
-/// Decides a DEL or another kind of release. If an agent sent it in a session that has ended, it is
-/// first downgraded or refused.
+/// Decides a DEL or another kind of release. If an agent sent it in a session that has since ended,
+/// the agent's extra evidence no longer counts. The release is then treated as a plain DEL, or
+/// refused.
 pub(super) fn decide(context: &Context, command: &Release) -> Decided {
     let proof = session::heard(context, command)?;
     match proof == command.proof {
@@ -109,9 +111,12 @@ fn settle_ms(command: &Release) -> u64 {
     }
 }
 
-/// Returns the strays (reported sandboxes that did not fit the restored ledger) that this release
-/// ends. With a generation, it ends the matching stray. Without one, a DEL ends the interface's
-/// strays on its own node, unless they were invoked after the DEL.
+/// Returns the strays that this release ends. A stray is a reported sandbox that did not fit the
+/// restored ledger.
+///
+/// If the release has a generation, it ends the stray with that generation. Otherwise a DEL ends
+/// all strays of this interface on the sender's node, except those whose ADD was invoked after the
+/// DEL.
 fn strays_named(context: &Context, command: &Release) -> Result<Vec<Arc<Stray>>, Refusal> {
     let of_key = context.ledger.recoveries.of_key(&command.key);
     let strays: Vec<Arc<Stray>> = of_key.cloned().collect();
@@ -137,8 +142,9 @@ fn strays_named(context: &Context, command: &Release) -> Result<Vec<Arc<Stray>>,
     Ok(strays.into_iter().filter(ends).collect())
 }
 
-/// Returns true if this kind of release must include the allocation's generation. Such callers list
-/// allocations before they release one, and the interface may have got a new allocation in between.
+/// Returns true if this kind of release must include the allocation's generation. The senders of
+/// such releases first list the allocations, and then release one. The interface may have got a new
+/// allocation in between, and the generation protects that allocation.
 fn must_name(proof: Proof) -> bool {
     matches!(proof, Proof::Collect | Proof::Admin | Proof::Absent { .. })
 }
@@ -180,8 +186,8 @@ fn is_namesake(one: &AttachmentKey, other: &AttachmentKey) -> bool {
     name(one).is_some() && name(one) == name(other)
 }
 
-/// Returns true if the DEL was invoked before the allocation's ADD in the same boot, so that it
-/// must not release the allocation. This does not apply to an administrator's release, which has no
+/// Returns true if the DEL was invoked before the allocation's ADD, in the same boot. Such a DEL
+/// must not release the allocation. Always false for an administrator's release, which has no
 /// invocation time.
 fn is_older(command: &Release, allocation: &Allocation) -> bool {
     command.proof.is_a_runtimes()
@@ -189,9 +195,11 @@ fn is_older(command: &Release, allocation: &Allocation) -> bool {
         && command.invoked_at_ms < allocation.invoked_at_ms
 }
 
-/// Returns the change that stores a tombstone for this release, unless a later DEL from the same
-/// boot is already recorded. A release that does not come from the runtime uses the time of the
-/// allocation's ADD, so that a repeat of that ADD is refused.
+/// Returns the change that records this release in a tombstone, so that a delayed ADD is refused.
+/// Returns `None` if a later DEL from the same boot is already recorded.
+///
+/// Only releases from the container runtime have an invocation time. For other releases, the time
+/// of the allocation's ADD is recorded, so that a repeat of that ADD is refused.
 fn remembered(
     context: &Context,
     command: &Release,

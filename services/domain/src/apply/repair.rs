@@ -60,8 +60,8 @@ fn end_allocation(
 }
 
 fn free_address(context: &Context, address: IpAddr) -> Result<Vec<Change>, Refusal> {
-    // Before cluster version 5, an IPv4 address did not match its IPv4-mapped IPv6 form in a row.
-    // Keep that behaviour for old log entries, so that they replay identically.
+    // Before cluster version 5, this lookup treated an IPv4 address and its IPv4-mapped IPv6 form
+    // as different. Keep that behaviour for old log entries, so that they replay identically.
     let lists = match context.ledger.version() < MACHINES {
         true => |addresses: &[IpAddr], address| addresses.contains(&address),
         false => lists,
@@ -117,8 +117,9 @@ fn rebuild_address(context: &Context, address: IpAddr) -> Result<Vec<Change>, Re
     Ok(Vec::from_iter(rebuilt(context, address)))
 }
 
-/// Returns the change that gives an address to the allocation or claim that lists it. If none does,
-/// the address is marked as used outside Berth until an audit finds it unused.
+/// Returns the change that gives an address to the allocation or claim that lists it. If no row
+/// lists the address, it is marked as used outside Berth. It stays that way until an audit finds it
+/// unused.
 fn rebuilt(context: &Context, address: IpAddr) -> Option<Change> {
     let ledger = context.ledger;
     let allocations = ledger

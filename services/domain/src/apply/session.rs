@@ -30,8 +30,8 @@ pub(super) fn check_boot(context: &Context, node: &Node, boot: &BootId) -> Resul
     }
 }
 
-/// Refuses to open a session for a new boot ID if another session was opened after the request was
-/// received. The request may then be from an earlier boot.
+/// Refuses to open a session with a new boot ID if another session was opened while this request
+/// was pending. Boot IDs have no order, so the request could then be from an earlier boot.
 pub(super) fn check_follows(
     context: &Context,
     node: &Node,
@@ -54,9 +54,10 @@ pub(super) fn check_follows(
 
 /// Checks an ADD's boot ID and session. An agent must use its node's open session.
 ///
-/// If the agent blocks static addresses when its session expires (fencing mode `lease`), they must
-/// be requested through the agent, because it cannot block an address that it has not seen. This
-/// applies for the rest of the boot, and after a reboot until the old session has expired.
+/// With the fencing mode `lease`, the agent blocks static addresses when its session expires. It
+/// can only block addresses that it has seen, so static addresses must then be requested through
+/// the agent. This rule lasts for the rest of the boot. After a reboot, it lasts until the old
+/// session has expired.
 pub(super) fn check_bind(
     context: &Context,
     node: &Node,
@@ -66,8 +67,9 @@ pub(super) fn check_bind(
     check_boot(context, node, &command.boot)?;
     let last = context.ledger.session(node.id);
     let own = last.filter(|row| row.boot == command.boot);
-    // Also consider an open session from another boot. Its expiry would be taken as proof that this
-    // new pod is blocked, although that agent never saw the pod.
+    // A session from the previous boot may still be open, and it counts too. When it expires, the
+    // ledger would conclude that this new pod is blocked. That would be wrong, because the old
+    // agent never saw the pod.
     let knows_others = context.ledger.version() >= MACHINES;
     let speaks = last.filter(|row| knows_others && row.expired.is_none());
     let fences = own.or(speaks).is_some_and(|row| row.fences_since.is_some());
@@ -119,8 +121,9 @@ fn is_open(context: &Context, node: NodeId, epoch: SessionEpoch) -> bool {
     open.is_some_and(|row| row.epoch == epoch)
 }
 
-/// Returns the proof that a release effectively carries. If the agent's session has ended, its DEL
-/// counts only as a plain DEL, and its report of a missing sandbox is refused.
+/// Returns the proof that a release can still rely on. An agent's evidence counts only while its
+/// session is open. After that, its DEL is treated as a plain DEL, and its report of a missing
+/// sandbox is refused.
 pub(super) fn heard(context: &Context, command: &Release) -> Result<Proof, Refusal> {
     match command.proof {
         Proof::LinkGone { session } | Proof::Answered { session, .. }
@@ -136,8 +139,8 @@ pub(super) fn heard(context: &Context, command: &Release) -> Result<Proof, Refus
     }
 }
 
-/// Checks that a dynamic address is released without a DEL only if two sources agree: the agent
-/// finds no sandbox, and Kubernetes no longer has the pod.
+/// Checks the release of a dynamic address whose sandbox the agent cannot find. Without a DEL, a
+/// second source is required: Kubernetes must also report that the pod is gone.
 pub(super) fn check_witnesses(command: &Release, allocation: &Allocation) -> Result<(), Refusal> {
     let alone = matches!(command.proof, Proof::Absent { .. }) && !command.pod_gone;
     match alone && allocation.claim.is_none() {
@@ -150,8 +153,9 @@ pub(super) fn check_witnesses(command: &Release, allocation: &Allocation) -> Res
     }
 }
 
-/// Returns true if a runtime's release comes from one of the node's previous boots, so that it
-/// cannot refer to a running sandbox. `on` is the node to check if the command names none.
+/// Returns true if the container runtime sent this release during one of the node's previous boots.
+/// Such a release cannot refer to a running sandbox. If the command names no node, the node `on` is
+/// checked.
 pub(super) fn is_of_ended_boot(context: &Context, command: &Release, on: NodeId) -> bool {
     let node = if command.node == NodeId(0) {
         on

@@ -16,8 +16,9 @@ use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Claim, ClaimState, ClaimTemplate};
 use std::sync::Arc;
 
-/// The maximum number of slots in a claim template. A claim ID has 8 bits for the claim's index
-/// within one command, and a command can list at most 512 addresses.
+/// The maximum number of slots in a claim template. One command creates all their claims, and a
+/// claim ID has only 8 bits to number the claims of one command. A command can also list at most
+/// 512 addresses.
 pub const SLOTS_MAX: u32 = 256;
 
 pub(super) fn decide(context: &Context, command: &SetClaimTemplate) -> Decided {

@@ -1,8 +1,9 @@
-//! Handles the ENIs of a node that is being removed. Attached ENIs are detached, and the leader
-//! later deletes those that no claim needs.
+//! Handles the ENIs of a node that is being removed.
 //!
-//! An ENI that is not attached yet is deleted at once, and so was every ENI before cluster
-//! version 10. The exception is a claim's dedicated ENI (see `kept.rs`).
+//! Attached ENIs are detached. The leader later deletes those that no claim needs. ENIs that are
+//! not attached yet are deleted at once. Before cluster version 10, all ENIs were deleted at once.
+//!
+//! An ENI that is dedicated to one claim is always kept (see `kept.rs`).
 
 use super::kept;
 use crate::apply::Context;
@@ -22,9 +23,10 @@ pub(super) struct Goes<'a> {
     pub(super) addresses: Vec<IpAddr>,
 }
 
-/// Adds the changes that detach or delete the removed node's ENIs. `changes` already has new states
-/// for the node's addresses, as if they were on no ENI. This function corrects the entries of those
-/// that are on one.
+/// Adds the changes that detach or delete the removed node's ENIs.
+///
+/// The caller has already put new states for the node's addresses into `changes`, without regard to
+/// ENIs. This function corrects those entries for addresses that are on an ENI.
 pub(super) fn leave(context: &Context, changes: &mut Vec<Change>, node: &Node) {
     let enis: Vec<_> = context.ledger.enis_of(node.id).collect();
     for (place, eni) in enis.into_iter().enumerate() {
@@ -32,8 +34,9 @@ pub(super) fn leave(context: &Context, changes: &mut Vec<Change>, node: &Node) {
         let fresh = JobId::of(context.revision, place as u8);
         let stays = eni.state == EniState::InUse && context.ledger.version() >= INTEGRITY;
         if stays && is_outdated(context, eni) {
-            // The row may be out of date, so start no job and let the audit find out where the ENI
-            // is. A job would keep the nodes' reports from taking its addresses.
+            // After a recovery, the ENI's row may be out of date. So start no job, and let the
+            // audit find out where the ENI is. A job would also tie up addresses that nodes may
+            // still report as used by pods.
             take_off_node(context, changes, eni);
             continue;
         }
@@ -87,8 +90,9 @@ fn is_outdated(context: &Context, eni: &Eni) -> bool {
         && !planted::has(Planted::OldRowsTrusted)
 }
 
-/// Chooses the job that deletes the ENI. An existing deletion job is reused. So is a job that is
-/// still creating the ENI, because only that job can find out whether the creation succeeded.
+/// Chooses the job that deletes the ENI. If a job is already deleting the ENI, it is reused. A job
+/// that is still creating the ENI is reused too, because only that job can find out whether the
+/// creation succeeded.
 fn goes<'a>(context: &Context, eni: &'a Arc<Eni>, fresh: JobId) -> Goes<'a> {
     let creating = context.ledger.jobs_of(eni.node).find(|job| {
         job.eni == eni.number && (job.step == Step::Create || job.work == Work::DeleteEni)

@@ -89,9 +89,10 @@ pub(super) fn all(
     Ok(())
 }
 
-/// Re-creates a slot's claim after its release policy has deleted it. Returns `None` unless the
-/// claim is a missing slot of a template with address ranges. In other templates, the next ADD
-/// re-creates the slot.
+/// Re-creates the claim for a slot of a claim template, after its release policy has deleted it.
+///
+/// This applies only to templates with address ranges. In other templates, the next ADD re-creates
+/// the claim. Returns `None` if the command is not for such a missing slot.
 pub(in crate::apply) fn refill(context: &Context, command: &CreateClaim) -> Option<Decided> {
     let ClaimIdentity::Slot { number, .. } = command.name.identity else {
         return None;
