@@ -68,7 +68,7 @@ pub struct Renewal {
     pub living: BTreeSet<Generation>,
     /// Addresses that were lent to the agent and that it now gives back.
     pub returned: Vec<IpAddr>,
-    /// The ledger revision of the reply in which the `returned` addresses were lent.
+    /// The ledger revision of the reply that lent the `returned` addresses to the agent.
     pub returned_at: Revision,
     /// The time, in milliseconds since boot, at which the agent recorded this renewal on its disk.
     /// 0 if it did not record it.
@@ -84,8 +84,8 @@ pub struct Renewal {
 pub struct Renewed {
     /// The ledger revision at which the session was confirmed to be open.
     pub revision: Revision,
-    /// True if a network's fencing mode has changed since the agent opened its session, so that it
-    /// must open the session again.
+    /// True if the agent must open its session again, because a network's fencing mode has changed
+    /// since then. The fencing mode says how an old pod is cut off before its address is reused.
     pub open_again: bool,
     /// Allocations that have been released, although the agent still lets their pods use the
     /// addresses. The agent must block them immediately.
@@ -96,9 +96,9 @@ pub struct Renewed {
     pub doubted: Vec<Arc<Allocation>>,
     /// Problems with the node for the agent to log, one sentence each.
     pub warnings: Vec<String>,
-    /// Commands that bring the ledger up to date with this renewal: the node's endpoint, its Node
-    /// UID, boots of cloned machines, and its tunnelled networks. The caller passes them to
-    /// [`NodeSessions::store_later`].
+    /// Commands that store what this renewal reported: the node's endpoint, the UID of its Node
+    /// object, the boot IDs of clones of its machine, and its tunnelled networks. The caller passes
+    /// them to [`NodeSessions::store_later`].
     pub changes: Vec<Command>,
     /// What the node should be doing for traffic with hosts outside the cluster. The caller passes
     /// this to [`NodeSessions::report_outside`].
@@ -119,8 +119,8 @@ pub struct BlockOrder {
     pub is_released: bool,
 }
 
-/// The maximum number of allocations of deleted pods that one renewal reply lists. The agent can
-/// report this many as absent in one renewal.
+/// The maximum number of allocations of deleted pods that the reply to a renewal lists for the
+/// agent to check. It equals the number that the agent can report as gone in one renewal.
 const DOUBTED_MAX: usize = 250;
 
 pub struct NodeSessions {
@@ -184,8 +184,9 @@ impl NodeSessions {
             .reads
             .read(move |ledger| opened(ledger, node, epoch, &reserved))
             .await??;
-        // Fail if another machine has taken over the node in the meantime. Machines that share a
-        // kernel have the same boot ID, so the ledger would give this session to both.
+        // Fail if another machine has taken over the node in the meantime. Nodes that run as
+        // containers on one host have the same boot ID, so the ledger would give this session to
+        // both.
         if known.node.names_its_machine() && opened.node.identity != known.node.identity {
             let reason = "the node got a new machine ID while this session was opened; the agent tries again".into();
             return Err(Failure::Unavailable { reason });
@@ -195,15 +196,17 @@ impl NodeSessions {
         Ok(opened)
     }
 
-    /// Renews an agent's session and processes its report. Replies only after a quorum has
-    /// confirmed the leadership, in a round that started after the renewal arrived. So a deposed
-    /// leader acknowledges no renewal, and its successor restarts every session's lifetime at a
-    /// later time.
+    /// Renews an agent's session and processes its report.
+    ///
+    /// Replies only after a quorum has confirmed that this replica is still the leader, in a round
+    /// that started after the renewal arrived. A replica that has lost its leadership therefore
+    /// confirms no renewal. The next leader restarts every session's lifetime, and always does so
+    /// after the last confirmed renewal arrived.
     pub async fn renew(&self, renewal: Renewal) -> Result<Renewed, Failure> {
         self.reads.require_leader()?;
         let epoch = renewal.epoch;
-        // Record the renewal before the quorum round. From this point on, the leader cannot decide
-        // to end the session without the agent learning of it.
+        // Record the renewal before confirming the leadership with a quorum. If the leader decides
+        // to end the session after this point, the agent is sure to learn of it.
         let heard = self.sessions.record_renewal(epoch, renewal.sent_at_ms);
         let heard = heard.map_err(|failure| self.with_leader_hint(failure));
         if matches!(heard, Err(Failure::Busy { .. })) {
@@ -284,9 +287,13 @@ impl NodeSessions {
         Ok(renewed)
     }
 
-    /// Handles a renewal from a node whose labels have changed. If the node is ready to move,
-    /// refuses the renewal so that the agent opens a new session, which moves the node. Otherwise
-    /// adds a warning. `renewed.doubted` must still list all of the node's allocations.
+    /// Handles a renewal from a node whose labels may have changed.
+    ///
+    /// If the node is ready to move to its new zone or pool, refuses the renewal. The agent then
+    /// opens a new session, which moves the node. If the node has to wait, adds a warning to the
+    /// reply.
+    ///
+    /// Call this while `renewed.doubted` still lists all of the node's allocations.
     fn follow_labels(
         &self,
         node: &NodeName,
@@ -331,9 +338,9 @@ impl NodeSessions {
         self.sessions.times()
     }
 
-    /// Returns the reason why the allocation's pod may still be running, as a clause for an error
-    /// message, or `None` if nothing suggests that it is. The agent's report takes precedence over
-    /// the state in Kubernetes.
+    /// Returns a reason to believe that the allocation's pod is still running, as a clause for an
+    /// error message. Returns `None` if there is no such reason. The agent's report takes
+    /// precedence over the state in Kubernetes.
     pub fn sign_of_life(
         &self,
         row: &Allocation,
@@ -423,13 +430,16 @@ fn opened(
     })
 }
 
-/// The result of reading the ledger for a renewal: the reply, the allocations whose sandboxes the
-/// agent cannot find, and the node's details if it was registered automatically.
+/// What a renewal reads from the ledger:
+/// - the reply,
+/// - the allocations whose sandboxes the agent cannot find, and
+/// - the node's details, if it was registered automatically.
 type Found = (Renewed, Vec<Arc<Allocation>>, Option<Joined>);
 
-/// Checks that the renewal's session is open, and builds the reply from the ledger. Also returns
-/// those allocations that the agent reports as absent and that still exist with the same
-/// generation.
+/// Checks that the renewal's session is open, and builds the reply from the ledger.
+///
+/// Also returns the allocations whose sandboxes the agent cannot find. Skips any that have since
+/// been released or replaced.
 fn renewed(
     ledger: &Ledger,
     renewal: &Renewal,
@@ -476,8 +486,8 @@ fn renewed(
     Ok((renewed, missed.collect(), Joined::of(ledger, node)))
 }
 
-/// Returns `RefuseBoot` commands for the boots of cloned machines that the ledger does not list as
-/// refused yet.
+/// Returns a `RefuseBoot` command for each boot ID in `clones` that the ledger does not refuse yet.
+/// These boot IDs belong to clones of the node's machine.
 fn refusals(ledger: &Ledger, node: &NodeName, mut clones: Vec<BootId>) -> Vec<Command> {
     let session = ledger
         .node_named(node)

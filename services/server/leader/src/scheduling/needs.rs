@@ -1,4 +1,5 @@
-//! Converts a pod's request for its `eth0` into the requirements that the ENI model evaluates.
+//! Works out what a pod needs for its `eth0`, in the form that the allocator's model of ENIs can
+//! evaluate.
 //!
 //! An invalid annotation adds no restriction here. The pod is scheduled anyway, and its ADD is then
 //! refused with an explanation.
@@ -32,19 +33,20 @@ pub struct Needs {
     pub(super) rule: Option<Arc<PodNetworking>>,
     /// The vSwitch that the pod's annotation names.
     pub(super) vswitch: Option<VSwitchId>,
-    /// The vSwitches from the pod's rule or annotation that its namespace is not allowed to use.
+    /// The vSwitches that the pod's rule or annotation names, but that the pod's namespace is not
+    /// allowed to use.
     pub(super) barred: Vec<VSwitchId>,
     pub(super) claim: Option<Arc<Claim>>,
     /// The pod's claim template, with the name of the template's first claim for use in messages.
     pub(super) template: Option<(Arc<ClaimTemplate>, ClaimName)>,
     pub(super) address: AddressKind,
-    /// The zone of the pod's static address, if the pod is also allowed to move to another zone and
-    /// get a new address there.
+    /// The zone of the pod's static address. Only set if the pod may also move to another zone,
+    /// where it would get a new address.
     pub(super) preferred_zone: Option<Zone>,
 }
 
-/// A `Placement` under which a request applies to `eth0` unless it names a vSwitch that is not a
-/// cloud vSwitch.
+/// Decides whether a pod's address request applies to its `eth0`, assuming that `eth0` is on an
+/// ENI. The request applies if it names a cloud vSwitch, or names no vSwitch.
 struct OnEnis;
 
 impl Placement for OnEnis {
@@ -97,8 +99,10 @@ fn without(
 }
 
 impl Needs {
-    /// Determines what the pod needs for its `eth0`. If `network` is `None`, annotations that name
-    /// a network and annotations of other IPAM plugins are ignored.
+    /// Determines what the pod needs for its `eth0`.
+    ///
+    /// If `network` is `None`, two kinds of annotation are ignored: those for a specific network,
+    /// and those of other IPAM plugins.
     pub fn of(ledger: &Ledger, network: Option<&PodNetwork>, pod: &Pod) -> Self {
         let mut interface = Interface::eth0(pod, ledger);
         interface.placement = &OnEnis;
@@ -258,8 +262,8 @@ impl Needs {
         !self.vswitches(ledger).is_empty() || self.requirements().check_without_enis("").is_err()
     }
 
-    /// Returns the trunk member ENI that carries the pod's static address, if there is one. That
-    /// ENI moves to another node together with the address.
+    /// Returns the ENI that carries the pod's static address, if it is a member ENI (one that is
+    /// attached through a trunk ENI). Such an ENI moves to another node together with the address.
     pub(super) fn own_member<'a>(&self, ledger: &'a Ledger) -> Option<&'a Arc<Eni>> {
         self.home(ledger).filter(|eni| eni.kind == EniKind::Member)
     }

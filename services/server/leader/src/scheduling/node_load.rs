@@ -14,8 +14,8 @@ use berthd_allocator::eni_model::{AddressKind, Need, NodeEnis, Primary, Shortage
 use berthd_facts::NamedPod;
 use std::cmp::Reverse;
 
-/// A vSwitch with at least this many unused addresses is treated as unlimited. The scheduler places
-/// fewer pods than this between two updates of the nodes' resources.
+/// A vSwitch with at least this many unused addresses is treated as unlimited. Kubernetes schedules
+/// fewer pods than this between two updates of the nodes' extended resources.
 const PLENTY: u32 = 500;
 
 pub(super) struct NodeLoad<'a> {
@@ -29,9 +29,11 @@ pub(super) struct NodeLoad<'a> {
     pub free_members: i64,
 }
 
-/// Returns the number of available addresses in each vSwitch that could run out. This includes
-/// addresses that are in their cooling period, or that another node can give back. vSwitches with
+/// Returns the number of available addresses in each vSwitch that could run out. vSwitches with
 /// plenty of addresses are left out.
+///
+/// An address also counts as available if it was recently released and is waiting to be reused, or
+/// if a node has pre-allocated it and can give it back.
 pub(super) fn stock(cluster: &Cluster, loads: &[&NodeLoad<'_>]) -> Stock {
     let ledger = &cluster.ledger;
     let unused = ledger.vswitches().filter_map(|row| {
@@ -109,9 +111,12 @@ impl<'a> NodeLoad<'a> {
         Some(load)
     }
 
-    /// Takes a place on the node for a pod that is scheduled here but has no allocation. A pod that
-    /// requests Berth's resources is counted for as long as the scheduler counts it, even after its
-    /// DEL. Otherwise its place would be offered twice.
+    /// Subtracts a pod from the node's free room if the pod is scheduled here but has no
+    /// allocation.
+    ///
+    /// That includes a pod whose DEL has already arrived, if the pod requests Berth's extended
+    /// resources. The scheduler still counts its requests, so its place would otherwise be offered
+    /// twice.
     fn count(&mut self, pod: &'a NamedPod) {
         let rows = self
             .cluster
@@ -151,10 +156,11 @@ impl<'a> NodeLoad<'a> {
         !self.burst.node.free.contains_key(&vswitch)
     }
 
-    /// Returns, for each ENI, its vSwitch and the number of its unused addresses that no other node
-    /// can get. If `need` is given, only ENIs that fit it are included. Warm (pre-allocated)
-    /// addresses are normally returned when their vSwitch runs out, but the primary address of an
-    /// ENI that is in use cannot be.
+    /// For each ENI, returns its vSwitch and the number of its unused addresses that only this node
+    /// can use. If `need` is given, only includes the ENIs that fit it.
+    ///
+    /// Pre-allocated addresses normally don't count, because a node gives them back when their
+    /// vSwitch runs out. But a node cannot give back the primary address of an ENI that is in use.
     fn own_addresses(&self, need: Option<&Need>) -> Vec<(VSwitchId, u32)> {
         let node = &self.burst.node;
         let enis = node.enis.iter().filter(|eni| {
@@ -185,8 +191,8 @@ impl<'a> NodeLoad<'a> {
     }
 
     /// Returns true if the pod needs no additional room, because its static address is already on
-    /// an ENI of this node. That ENI must either fit the pod, or be the one that the pod's new ENI
-    /// replaces.
+    /// an ENI of this node. Either the pod can use that ENI, or a new ENI for the pod will replace
+    /// it.
     pub fn is_home(&self, needs: &Needs) -> bool {
         let home = needs
             .home(&self.cluster.ledger)
@@ -249,9 +255,9 @@ impl<'a> NodeLoad<'a> {
             .or(no_eni)
     }
 
-    /// Builds the `Order` for a pod with these needs. Its addresses are to come from the vSwitch
-    /// with the most addresses left from which this node can serve the pod. Returns `None` if the
-    /// node can never serve the pod.
+    /// Builds the `Order` for a pod with these needs, which says what the pod needs and where its
+    /// addresses come from. Among the vSwitches that this node can use for the pod, picks the one
+    /// with the most addresses left. Returns `None` if the node can never serve the pod.
     pub fn order(&self, needs: &Needs, stock: &Stock) -> Option<Order> {
         let need = self.need(needs).ok()?;
         let mut sources = need.vswitches.clone();
@@ -290,9 +296,9 @@ impl<'a> NodeLoad<'a> {
             let is_home = needs
                 .home(ledger)
                 .is_some_and(|eni| self.burst.node.unpark(&order.need, eni.number));
-            // Count an address even for a pod that already has a static one, if it requests the
-            // resource for new addresses. When it ends, the scheduler gives its place to a pod that
-            // needs a new address.
+            // A pod may have a static address and still request the extended resource for new
+            // addresses. Count a new address for it anyway. When the pod ends, the scheduler can
+            // give its place to a pod that does need one.
             let frees_a_request = needs.address == AddressKind::Static
                 && pod
                     .fact
@@ -318,9 +324,10 @@ impl<'a> NodeLoad<'a> {
         self.cost(order, room, stock)
     }
 
-    /// Returns true if every free place on the node can serve this order. That is the case on a
-    /// node with one ENI per pod, where any free slot can get an ENI of any class, so the slots
-    /// need not be divided among the classes.
+    /// Returns true if any free place on the node can take a pod of this order.
+    ///
+    /// That is the case on a node with one ENI per pod. Any free slot there can get an ENI with any
+    /// vSwitch and security groups, so the slots need not be divided among different kinds of pod.
     pub fn has_equal_places(&self, order: &Order) -> bool {
         let node = &self.burst.node;
         let mut empty = node.clone();
@@ -328,8 +335,8 @@ impl<'a> NodeLoad<'a> {
         !node.spec.pool.mode.shares() && empty.serve(&order.need).is_ok()
     }
 
-    /// Returns true if the place that any pod on this node frees when it ends could serve this
-    /// order.
+    /// Returns true if a pod of this order could take the place of any pod on this node, once that
+    /// pod ends.
     pub fn is_uniform(&self, order: &Order) -> bool {
         let node = &self.burst.node;
         let mut used = node

@@ -1,10 +1,12 @@
 //! Computes the extended resources that each node advertises to the scheduler. This module does no
 //! I/O.
 //!
-//! The scheduler subtracts the requests of a node's pods, so a node advertises those requests plus
-//! its actual free room. A kubelet fails pods whose requests exceed the advertised amount, and does
-//! this even to running pods when it restarts. But it ignores resources that the Node does not
-//! list. So a node that has too little of a resource does not list it at all.
+//! The scheduler subtracts the requests of a node's pods from the advertised amount. A node
+//! therefore advertises the sum of those requests and its actual free room.
+//!
+//! A node must never advertise less than its pods request. The kubelet would fail pods, and after a
+//! restart it would even fail running ones. The kubelet does ignore resources that the Node does
+//! not list. So if a node has too little of a resource, it does not list that resource at all.
 
 use super::burst::Order;
 use super::needs::Needs;
@@ -55,9 +57,11 @@ struct Wanted<'a> {
     is_for_members: bool,
 }
 
-/// Returns the nodes' resources for when Berth's scheduling support has been switched off: every
-/// node offers an unlimited amount of whatever pending pods request. A pod's requests cannot
-/// change, so these pods would otherwise never be scheduled.
+/// Returns the nodes' extended resources for use after Berth's scheduling support has been switched
+/// off.
+///
+/// Pending pods may still request Berth's resources, and a pod's requests cannot change. To let
+/// these pods be scheduled, every node offers an unlimited amount of whatever they request.
 pub(super) fn for_pending_pods(
     nodes: &[SchedulingNode],
     pods: &[NamedPod],
@@ -103,8 +107,9 @@ pub(super) fn of<'a>(
     for offer in &mut offers {
         offer.prepare(&all, &stock, &mut left);
     }
-    // Set room aside first for the resources that pending pods request. Rotate their order, so that
-    // a pod which is pending for an unrelated reason cannot keep the room from the others forever.
+    // First set room aside for the resources that pending pods request. Rotate the order of these
+    // resources over time. Otherwise, a pod that is pending for an unrelated reason could keep the
+    // room from other pods forever.
     let mut urgent = Vec::from_iter(all.iter().filter(|one| !one.pending.is_empty()));
     let turn = (now_ms / TURN_MS) as usize;
     let count = urgent.len().max(1);
@@ -154,8 +159,8 @@ fn unlimited(name: &str) -> NodeResource {
     }
 }
 
-/// Returns the address resources that pods request, sorted by name. The resource of ordinary pods
-/// sorts first, so it gets all spare ENI slots.
+/// Returns the extended resources for addresses that pods request, sorted by name. The resource
+/// that ordinary pods request sorts first, so it gets all spare ENI slots.
 fn wanted<'a>(cluster: &Cluster, pods: &'a [NamedPod]) -> Vec<Wanted<'a>> {
     let mut by_name = BTreeMap::from([(NEW_ADDRESS, Vec::new())]);
     for pod in pods {
@@ -172,8 +177,9 @@ fn wanted<'a>(cluster: &Cluster, pods: &'a [NamedPod]) -> Vec<Wanted<'a>> {
     let all = by_name.into_iter().filter_map(|(name, pods)| {
         let pending = pods.iter().filter(|pod| pod.fact.node.is_empty());
         let pending = Vec::from_iter(pending.map(|pod| cluster.needs(pod)));
-        // Find the requirements that this resource stands for. Only use a pod whose needs still map
-        // to this name if possible, because they may have changed since the pod was created.
+        // Find the network requirements that this resource stands for. If its name does not tell,
+        // take them from a pod that requests it. Prefer a pod whose needs still map to this name,
+        // because a pod's needs can change after it is created.
         let mut of_pods = pods.iter().map(|pod| cluster.needs(pod));
         let needs = resource::needs(name, ledger)
             .or_else(|| of_pods.find(|needs| resource::name(needs, ledger, false) == name))
@@ -198,8 +204,9 @@ impl<'a> Offer<'a> {
             node,
             load: NodeLoad::of(cluster, &node.name, &pods),
             pods,
-            // An unregistered node that is ready must use another network plugin, so it accepts
-            // pods. One that is not ready may be about to join a pool, so it gets no resources yet.
+            // A node that is ready without being registered in Berth must be using another network
+            // plugin, so it accepts pods. An unregistered node that is not ready may be about to
+            // join a pool, so it gets no resources yet.
             is_open: (is_registered || node.is_ready) && !cluster.closed.contains_key(&node.name),
             shares: BTreeMap::new(),
             resources: Vec::new(),
@@ -227,8 +234,8 @@ impl<'a> Offer<'a> {
         let mut limit = load.free(need).saturating_sub(share.pods);
         if is_for_pending {
             limit = limit.min(u32::try_from(wanted.pending.len()).unwrap_or(u32::MAX));
-            // Limit the room for pending pods to one shared ENI at a time, because every node sets
-            // this room aside.
+            // Every node sets this room aside for the same pending pods, so limit it to the size of
+            // one shared ENI.
             let spec = &load.burst.node.spec;
             if !spec.is_dedicated(need) {
                 limit = limit.min(spec.addresses_per_eni);
@@ -269,9 +276,9 @@ impl<'a> Offer<'a> {
         } else {
             load.is_uniform(&share.order)
         };
-        // Advertise no limit for this resource if the node's count of pods or trunk members already
-        // limits it enough. An autoscaler uses an existing, full node as the template for a new
-        // one, so an unneeded limit would mislead it.
+        // Advertise this resource as unlimited if the resource that counts the node's pods (or
+        // trunk members) is already a sufficient limit. An autoscaler uses an existing, full node
+        // as the template for a new one, so an unnecessary limit would mislead it.
         if is_counted && covered >= load.free(need) && (is_static || share.order.source.is_some()) {
             return self.add(wanted.name, None);
         }
@@ -279,9 +286,9 @@ impl<'a> Offer<'a> {
         if wanted.pending.iter().all(|needs| load.is_home(needs)) {
             pods = pods.max(wanted.pending.len() as i64);
         }
-        // Leave out a resource with no free room, unless its pods free their place when they end.
-        // Otherwise the scheduler would replace an ended pod with a new one, even though the ended
-        // pod keeps its static address.
+        // If there is no free room, list the resource only if a pod that ends really frees its
+        // room. A pod with a static address does not, because the address stays on the node. The
+        // scheduler would assume that it does, and send another pod.
         if pods > 0 || has_plenty && (need.is_member || need.address == AddressKind::Dynamic) {
             self.add(wanted.name, Some(pods));
         }

@@ -28,9 +28,9 @@ pub(super) fn anywhere(needs: &Needs, ledger: &Ledger) -> GetPodPlacementRespons
     }
 }
 
-/// Returns the placement for a pod that only some nodes can serve. It lists the pools to exclude
-/// rather than those to allow, so that pools created later are allowed. A node that can serve the
-/// pod is never excluded.
+/// Returns the placement for a pod that only some nodes can serve. The placement lists the pools to
+/// exclude rather than the pools to allow, so that pools created later are allowed. A node that can
+/// serve the pod is never excluded.
 pub(super) fn restricted(
     needs: &Needs,
     ledger: &Ledger,
@@ -62,15 +62,16 @@ pub(super) fn restricted(
     let zones = needs.vswitches(ledger).into_iter().filter(|_| has_zones);
     let zones: BTreeSet<String> = zones.map(|row| row.zone.to_string()).collect();
     let are_labelled = |nodes: &[&SchedulingNode]| nodes.iter().all(|node| node.has_pool_label);
-    // Request a trunk member only if the pod needs one on every possible node, because a pod cannot
-    // request "either this resource or that one".
+    // Request the resource for a trunk member ENI only if the pod needs such an ENI on every
+    // possible node. A pod cannot request "either this resource or that one".
     let slot = if !possible.is_empty() && possible.iter().all(|need| need.is_member) {
         MEMBER_ENI
     } else {
         POD
     };
-    // If the node with the pod's static address is full, use a resource specific to that address's
-    // ENI. The address occupies a place there that only this pod can use.
+    // If the node that has the pod's static address is full, request a resource that is specific to
+    // the ENI with that address. The pod can still run there, because its address already occupies
+    // a place on that ENI.
     let by_home = is_home_full(needs, ledger, types).unwrap_or(false);
     GetPodPlacementResponse {
         resources: vec![slot.to_owned(), resource::name(needs, ledger, by_home)],
@@ -90,9 +91,10 @@ fn is_home_full(needs: &Needs, ledger: &Ledger, types: &InstanceTypes) -> Option
     Some(!enis.spec.is_dedicated(&need) && enis.serve(&need).is_err())
 }
 
-/// Returns what the pod would need on each node of the pool that can serve it. This covers the
-/// current nodes, whose instance types and security groups may differ, and a hypothetical new node
-/// in each of the pool's zones.
+/// Returns what the pod would need on each node of the pool that can serve it.
+///
+/// Checks each current node, because their instance types and security groups may differ. Also
+/// checks a hypothetical new node in each of the pool's zones.
 fn needs_in(
     needs: &Needs,
     ledger: &Ledger,

@@ -22,8 +22,8 @@ pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
     let vswitch = vswitch.and_then(|id| ledger.vswitch(id));
     let mut stem = vswitch.map_or("any", |row| row.name.as_str());
     let mut details = Vec::from_iter(needs.rule.iter().map(|rule| format!("rule {}", rule.name)));
-    // Move an unsuitable vSwitch name into the hash, because Kubernetes would reject the whole pod
-    // for an invalid resource name.
+    // If the vSwitch's name is too long or not valid in a resource name, put it into the hash
+    // instead. Kubernetes would reject the whole pod for an invalid resource name.
     if stem.len() > STEM_MAX || !is_label_value(stem) {
         details.push(format!("vswitch {stem}"));
         stem = "any";
@@ -31,8 +31,8 @@ pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
     if let Some(claim) = claim {
         details.extend(claim.groups.iter().map(ToString::to_string));
     }
-    // Give a separate name to pods that have no explicit claim to the vSwitch, because such a claim
-    // lets a pod use a vSwitch outside its node's pool.
+    // If an administrator chose the vSwitch of a pod's claim, the pod may use that vSwitch even
+    // outside its node's pool. Other pods may not, so they need a different resource name.
     if vswitch.is_some_and(|row| ledger.is_in_a_rule(row.id) || !ledger.is_in_a_pool(row.id))
         && !claim.is_some_and(|claim| claim.is_explicit)
     {
@@ -42,8 +42,9 @@ pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
         details.push(format!("elsewhere {}", needs.vswitch.map_or(0, |id| id.0)));
     }
     details.extend(needs.barred.iter().map(|id| format!("barred {}", id.0)));
-    // Mark a pod whose static address is on a trunk member ENI. A pod with its own security groups
-    // needs no mark, because it uses a member ENI on every trunk node anyway.
+    // Add a marker to the name if the pod's static address is on a trunk member ENI. A pod with its
+    // own security groups needs no marker, because it always uses a member ENI on nodes with a
+    // trunk.
     if needs.requirements().check_without_enis("").is_ok() && needs.own_member(ledger).is_some() {
         details.push("member".into());
     }
@@ -69,8 +70,9 @@ pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
     }
 }
 
-/// Returns a readable resource name without a hash, if the pod's needs come from at most one
-/// PodNetworking rule or one vSwitch annotation.
+/// Returns a readable resource name, without a hash, for a pod with simple needs. That is an
+/// ordinary pod, or one whose needs come only from a PodNetworking rule or only from a vSwitch
+/// annotation.
 fn plain_name(needs: &Needs, ledger: &Ledger) -> Option<String> {
     if needs.requirements().claim.is_some() || !needs.barred.is_empty() {
         return None;
@@ -87,8 +89,9 @@ fn plain_name(needs: &Needs, ledger: &Ledger) -> Option<String> {
     is_label_value(name).then(|| format!("{prefix}{name}"))
 }
 
-/// Derives the needs from a resource name; this is the reverse of [`plain_name`]. Returns `None` if
-/// they can only be derived from the pods that request the resource.
+/// Derives a pod's needs from a resource name. This is the reverse of [`plain_name`]. Returns
+/// `None` if the name is not enough, so that the caller must look at the pods that request the
+/// resource.
 pub(super) fn needs(name: &str, ledger: &Ledger) -> Option<Needs> {
     if let Some(name) = name.strip_prefix(OF_POD_NETWORKING) {
         return ledger

@@ -5,8 +5,9 @@
 use berth_domain::id::VSwitchId;
 use std::collections::BTreeMap;
 
-/// The maximum number of nodes that pass their share of addresses on to other nodes in one turn.
-/// The operator can update this many Nodes in one round.
+/// When there are too few addresses for all nodes, the nodes take turns to offer them. At most this
+/// many nodes hand over to others in one turn, because the operator can update this many Nodes in
+/// one round.
 const STEP_MAX: usize = 100;
 
 /// Maps each vSwitch that a burst of new pods could exhaust to its number of available addresses. A
@@ -21,7 +22,8 @@ pub(super) struct Demand {
     /// How many of these pods need no address from a scarce vSwitch, for example because the node
     /// already has one for them.
     pub own: u32,
-    /// The number of addresses that each of the remaining pods may take from a vSwitch.
+    /// The number of addresses that each of the other pods (those not counted in `own`) may take
+    /// from a vSwitch.
     pub price: u32,
     /// The vSwitch that must have enough addresses for these pods.
     pub source: Option<VSwitchId>,
@@ -29,13 +31,14 @@ pub(super) struct Demand {
     pub others: Vec<VSwitchId>,
 }
 
-/// Returns how many pods each node may be offered, and subtracts their addresses from `stock`. If
-/// there are too few addresses for all nodes, `turn` rotates which nodes get them, because a pod
-/// may fit on only one node.
+/// Returns how many pods each node may accept, and subtracts their addresses from `stock`.
 ///
-/// Pods that can choose between vSwitches may exhaust the one that other pods depend on, so the
-/// dependent pods get only what is left. When `turn` is set, pods are pending, and the dependent
-/// ones come first because they might otherwise never start.
+/// If there are too few addresses for all nodes, `turn` rotates which nodes get them. This matters
+/// because a pod may fit on only one node.
+///
+/// Some pods can choose between vSwitches, and may exhaust the only vSwitch that other pods can
+/// use. Pods without a choice therefore normally get only what is left. But if `turn` is set, pods
+/// are pending. Those without a choice then come first, because they might otherwise never start.
 pub(super) fn divide(stock: &mut Stock, nodes: &[Demand], turn: Option<usize>) -> Vec<u32> {
     let mut shares = Vec::from_iter(nodes.iter().map(|node| node.own.min(node.room)));
     let mut queues: BTreeMap<_, Vec<usize>> = BTreeMap::new();

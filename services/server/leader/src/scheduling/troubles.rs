@@ -174,8 +174,7 @@ pub(super) fn of_node(
     of_node.into_iter().chain(of_pods).collect()
 }
 
-/// Returns the reason why the node offers less room to ordinary pods than its ENIs could carry, if
-/// it does.
+/// If the node accepts fewer ordinary pods than its ENIs could carry, returns the reason.
 fn limit(load: &NodeLoad<'_>, stock: &Stock) -> Option<(Reason, String)> {
     let shortage = load
         .shortage(&Needs::default(), stock)

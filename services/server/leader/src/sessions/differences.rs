@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The maximum number of differences listed for one node. So many suggest a problem with all of its
-/// pods, so listing more would not help.
+/// The maximum number of differences listed for one node. If there are more, all of the node's pods
+/// probably have the same problem, so a longer list would not help.
 const LISTED_MAX: usize = 20;
 
 /// An agent's report of a sandbox whose actual addresses differ from the ones assigned to it.
@@ -63,8 +63,10 @@ impl NodeSessions {
     }
 
     /// Returns the sandboxes whose addresses differ from the ledger, as last reported by this
-    /// session's agent. Missing addresses are ignored for sandboxes that may run their own kernel.
-    /// Empty on a follower.
+    /// session's agent. Empty on a follower.
+    ///
+    /// A missing address is ignored if the sandbox may run its own kernel (gVisor or a VM), because
+    /// the agent cannot see its addresses.
     pub fn differences(&self, session: SessionEpoch) -> Vec<Difference> {
         let mut all = self.sessions.differences(session);
         all.retain_mut(|one| {
@@ -78,8 +80,10 @@ impl NodeSessions {
     }
 
     /// Returns true if the pod may run its own kernel, as with gVisor or a virtual machine. Such
-    /// runtimes remove the addresses from the sandbox's interface. Also returns true if the
-    /// operator's last report is older than the pod.
+    /// runtimes remove the addresses from the sandbox's interface.
+    ///
+    /// Also returns true if the pod is newer than the operator's last report, because its runtime
+    /// is then unknown.
     fn may_have_own_kernel(&self, row: &Allocation) -> bool {
         let facts = self.reads.facts();
         match facts.last_of(&row.key.cluster, &row.pod) {
@@ -94,7 +98,7 @@ impl NodeSessions {
 fn compare(ledger: &Ledger, node: &NodeName, seen: Vec<Seen>) -> Vec<Difference> {
     let node = ledger.node_named(node).map(|row| row.id);
     // Ignore addresses that are excluded from their vSwitch. They are deliberately managed outside
-    // Berth, and a pod may have one in addition to its own.
+    // Berth, and a pod may have such an address in addition to the one from Berth.
     let is_ours = |address: &IpAddr| {
         let vswitch = ledger.vswitch_containing(*address);
         let excludes = |row: &VSwitch| row.excluded.iter().any(|range| range.contains(*address));

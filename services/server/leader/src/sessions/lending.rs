@@ -49,9 +49,11 @@ struct Place {
     eni: Option<EniId>,
 }
 
-/// Caches which pods must not get a lent address, for one ledger revision and each set of
-/// vSwitches. Every session renewal needs this data, and computing it each time would slow down the
-/// raft thread.
+/// Caches which pods must not get an address that is lent to an agent. There is one entry for each
+/// set of vSwitches, and all entries are dropped when the ledger changes.
+///
+/// Every session renewal needs this data, and computing it each time would slow down the raft
+/// thread.
 #[derive(Default)]
 pub(crate) struct ReservedCache(Mutex<(Revision, ByVSwitches)>);
 
@@ -101,8 +103,8 @@ impl Lent {
 }
 
 impl NodeSessions {
-    /// Marks the lent addresses that the agent must give back, because they were recalled for a
-    /// request or the audit has found another user for them.
+    /// Marks the lent addresses that the agent must give back. Either a request needs them, or the
+    /// audit has found that something else already uses them.
     pub(super) fn mark_recalled(&self, node: &NodeName, lent: &mut Lent) {
         let named = self.sessions.recalled_addresses();
         for set in &mut lent.sets {
@@ -201,8 +203,8 @@ impl NodeSessions {
     }
 }
 
-/// The latest time that is formatted from an agent's report: the start of the year 9999. Much later
-/// times cannot be written in RFC 3339, and no real clock shows them.
+/// The latest time that we format from an agent's report: the start of the year 9999. RFC 3339
+/// cannot represent times after that year, and no real clock shows them.
 const WALL_MS_MAX: u64 = 253_370_764_800_000;
 
 fn proposal(
