@@ -42,9 +42,10 @@ pub use sessions::SessionsService;
 use principal::Caller;
 use tonic::{Request, Status};
 
-/// The gRPC path of the stream on which agents receive queries of their flows.
+/// The gRPC path of the stream on which an agent receives queries about the network flows on its
+/// node.
 pub const WATCH_FLOWS: &str = "/berth.v1.Flows/Watch";
-/// The gRPC path on which agents answer those queries.
+/// The gRPC path on which an agent answers queries about its network flows.
 const ANSWER_FLOWS: &str = "/berth.v1.Flows/Answer";
 /// The gRPC path on which an agent gets pod names for the flows that it exports.
 const EXPORT_FLOWS: &str = "/berth.v1.Flows/Export";

@@ -22,9 +22,10 @@ type Reports = BTreeMap<String, (Instant, Arc<TerwayReport>)>;
 #[derive(Clone, Default)]
 pub struct TerwayReports(Arc<Mutex<Reports>>);
 
-/// Returns the reason why this node's agent must not open a session, given that it has found Terway
-/// on the node. A session would register the node and create ENIs. `is_running` is true if Terway
-/// still runs there.
+/// Decides whether an agent that has found Terway on its node may open a session. Returns the
+/// reason if it may not. Opening a session would register the node and create ENIs.
+///
+/// `is_running` is true if Terway still runs on the node.
 pub fn obstacle(ledger: &Ledger, node: &NodeName, is_running: bool) -> Option<String> {
     match (ledger.node_named(node), is_running) {
         (None, true) => Some(not_imported(node.as_str())),
@@ -65,16 +66,17 @@ impl TerwayReports {
     /// Berth has not taken over.
     pub fn remains(&self, ledger: &Ledger, facts: &Facts) -> BTreeMap<String, String> {
         let mut found = BTreeMap::new();
-        // Find Terway's pods through their annotations, which also covers nodes without an agent.
-        // Skip this if there are no pools, because such a cluster may keep Terway and use Berth
+        // Find Terway's pods by their annotations, which also works for nodes without an agent.
+        // Skip this if there are no pools. Such a cluster may keep Terway on purpose, and use Berth
         // only for secondary networks.
         if ledger.node_pools().next().is_some() {
             for pod in facts.asking(|fact| fact.annotations.contains_key(TERWAY_ADDRESSES)) {
                 let fact = &pod.fact;
                 let is_running =
                     !fact.addresses.is_empty() && !fact.no_address && !fact.is_terminating;
-                // Only trust an up-to-date report from the operator. In an older one, a pod that
-                // Berth took over and that has since ended would look like a pod of Terway.
+                // Only trust an up-to-date report from the operator. An older report may list a pod
+                // that Berth took over from Terway and that has since ended. That pod has no
+                // allocation any more, so it would look as if Terway still served it.
                 let is_current =
                     facts.live_age_ms(&pod.cluster).is_some() || !facts.any_predate(facts.now_ms());
                 if is_running

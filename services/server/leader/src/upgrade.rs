@@ -93,8 +93,9 @@ impl Raiser {
     }
 
     /// Returns the cluster version to raise to now, or `None` if there is no higher one. The error
-    /// describes what must happen first. `able` tracks since when all members have supported that
-    /// version.
+    /// describes what must happen first.
+    ///
+    /// `able` is kept between calls. It records when all members began to support that version.
     fn due(
         &self,
         look: &Look,
@@ -124,7 +125,8 @@ impl Raiser {
         // Round up, so that the message never reads "in 0 s" while there is still time left.
         let mut seconds = left.as_secs() + 1;
         if seconds > 60 {
-            // Round to whole minutes, because each change of the message is logged.
+            // Round down to whole minutes. The message is logged whenever it changes, so it should
+            // not change every second.
             seconds -= seconds % 60;
         }
         Err(Wait::HoldOff { to, seconds })
@@ -137,9 +139,10 @@ impl Raiser {
         Ok(answer.revision)
     }
 
-    /// Only does something in test builds that simulate the next release. Such a build keeps
-    /// proposing a command of the next cluster version, to check that it cannot reach the log
-    /// before the version is raised.
+    /// A test hook, which only acts in builds that simulate the next release.
+    ///
+    /// Such a build keeps proposing a command that needs the next cluster version. Tests use this
+    /// to check that the command cannot reach the log before the version is raised.
     async fn rehearse(&self) {
         if !has(Planted::NextVersion) || !self.backend.reads.role().leads() {
             return;

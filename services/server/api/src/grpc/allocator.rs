@@ -1,6 +1,6 @@
 //! The gRPC service that CNI plugins and node agents call for ADD, DEL, CHECK, GC and STATUS. It
 //! decodes each call, checks that the caller acts only for its own node, and passes the call on to
-//! admission.
+//! the leader's admission gate.
 
 use super::authorisation::Role;
 use super::decode;
@@ -36,7 +36,7 @@ pub(super) use encode::{assigned, fencing, fencing_of};
 pub(super) use requests::allocate;
 use requests::{allocate_all, collect, release};
 
-/// How long before its deadline an ADD is answered at the latest. It is documented in
+/// An ADD is answered at least this long before its deadline. This is documented in
 /// allocator.proto.
 const ANSWERED_WITHIN_MS: u64 = 500;
 
@@ -76,9 +76,9 @@ impl AllocatorService {
     ) -> impl Future<Output = Result<AllocateResponse, Status>> + use<> {
         let span = Span::current();
         trace::describe_add(&span, &request);
-        // Detect a request from `berthctl import`. It asks for specific addresses, but has neither
-        // a session like an agent's request, nor the `host-local` leases that a plugin without an
-        // agent sends.
+        // Detect a request from `berthctl import`. Such a request asks for specific addresses.
+        // Unlike an agent's request, it has no session. Unlike a CNI plugin's request, it has no
+        // `host-local` leases and no description of the main plugin.
         let is_import = request.session_epoch == 0
             && request.host_local.is_none()
             && request.main_plugin.is_none()
@@ -92,9 +92,9 @@ impl AllocatorService {
             let mut request = request?;
             let egress_deadline = self.egress_deadline(&request).await?;
             if egress_deadline.is_some() {
-                // Ignore the addresses that the agent offers. This ADD can still fail after its
-                // allocation, and the agent would then assume that it may use the offered addresses
-                // for another pod.
+                // Don't use the addresses that the agent offers for this pod. The ADD can still
+                // fail after the allocation, while it waits for egress rules. The agent would then
+                // give the offered addresses to another pod, although they are allocated.
                 Arc::make_mut(&mut request).offered.clear();
             }
             if !omitted::is_ordered(&request.boot, request.invoked_at_ms) {
@@ -214,8 +214,8 @@ impl AllocatorService {
         }
     }
 
-    /// If an ADD for a specific address failed with `Unavailable`, and that address is in use,
-    /// returns an error that names its user instead.
+    /// Improves the error of an ADD that asked for a specific address. If the ADD failed with
+    /// `Unavailable` and the address is in use, returns an error that says who uses it.
     async fn explained(&self, failure: Failure, request: Arc<request::Allocate>) -> Failure {
         if request.requested.is_empty() || !matches!(failure, Failure::Unavailable { .. }) {
             return failure;
@@ -342,9 +342,12 @@ pub fn own_node(caller: &Caller, node: &NodeName) -> Result<(), Failure> {
     })
 }
 
-/// Refuses an ADD from a node for a pod that is scheduled on another node. Otherwise a compromised
-/// node could take another pod's static address. A pod never changes its node, so a slightly stale
-/// report from the operator refuses no valid request. Without a report, the ADD is allowed.
+/// Refuses an ADD from a node if the pod is scheduled on a different node. Otherwise a compromised
+/// node could take another pod's static address.
+///
+/// The pod's node is taken from the operator's report. A slightly stale report does no harm,
+/// because a pod never changes its node. If the operator has not reported the pod, the ADD is
+/// allowed.
 fn pod_of_node(caller: &Caller, request: &request::Allocate, facts: &Facts) -> Result<(), Failure> {
     let pod = &request.pod;
     if caller.role != Role::Node {

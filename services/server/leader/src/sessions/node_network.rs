@@ -12,8 +12,8 @@ use berthd_facts::Departure;
 use berthd_replica::request::proposal;
 use std::sync::Arc;
 
-/// How long a new leader waits for the operator's first report. After this time, agents have
-/// reported on their own that their NetworkPolicies or Services are out of date.
+/// How long a new leader waits for the operator's first report. It need not wait longer, because by
+/// then the agents themselves report that their NetworkPolicies or Services are out of date.
 const OPERATOR_AWAITED_MS: u64 = 60_000;
 
 /// Returns the command that stores the endpoint a node has reported. Returns `None` if the ledger
@@ -39,10 +39,15 @@ pub(super) fn endpoint_change(
     is_new.then_some(Command::SetNodeEndpoint(SetNodeEndpoint { node, endpoint }))
 }
 
-/// Returns the node's tunnel epoch, which together with its address determines the MAC of its
-/// overlay device. A node gets a new epoch when it takes an address that another machine may have
-/// had, or takes it back from an unresponsive one. All other nodes keep the MAC that every release
-/// derives from the address alone.
+/// Returns the node's tunnel epoch. The MAC address of the node's overlay device is derived from
+/// this epoch and the node's IP address.
+///
+/// A node gets a new epoch, and so a new MAC, in two cases:
+/// - It takes an IP address that another machine may have had.
+/// - It takes its IP address back from a machine that has stopped responding.
+///
+/// Other nodes have no epoch. Their MAC depends only on their IP address, so every Berth release
+/// derives the same one.
 fn tunnel_epoch(
     ledger: &Ledger,
     node: &Node,
@@ -56,8 +61,9 @@ fn tunnel_epoch(
     let is_rival = |other: &Arc<Node>| {
         let theirs = other.endpoint.as_ref().filter(|_| other.id != node.id);
         theirs.is_some_and(|theirs| match theirs.addresses.first() {
-            // The other node has no address, because its Node was deleted. It may have had this
-            // address, so treat it as a conflict if the address is new to this node.
+            // The other node has no IP address any more, because its Node object was deleted. It
+            // may have had our address. Treat that as a conflict if our node has only just taken
+            // the address.
             None => stored.is_none(),
             first => first == address && theirs.tunnel_epoch >= epoch,
         })
@@ -94,9 +100,9 @@ impl NodeSessions {
         self.sessions.has_bridge(cluster, network)
     }
 
-    /// Proposes a command that results from a session renewal in a background task, because the
-    /// renewal must not wait for the raft log. If it fails, the next renewal produces the command
-    /// again.
+    /// Proposes a command in a background task. Used for commands that result from a session
+    /// renewal, because the renewal must not wait for the raft log. If the proposal fails, the next
+    /// renewal produces the command again.
     pub fn store_later(&self, principal: &Principal, command: Command) {
         let (admission, name) = (Arc::clone(&self.admission), command.name());
         let proposal = proposal(principal, None, None, command);
@@ -113,8 +119,9 @@ impl NodeSessions {
         self.sessions.report_network_problems(session, problems);
     }
 
-    /// Stores the agent's report about masquerading, announcements and BGP sessions, together with
-    /// what the ledger expects of it. Replaces its previous report.
+    /// Stores the agent's report about masquerading, address announcements and BGP sessions,
+    /// replacing its previous report. `expected` is what the node should have set up according to
+    /// the ledger, and is stored alongside.
     pub fn report_outside(
         &self,
         session: SessionEpoch,
@@ -133,8 +140,8 @@ impl NodeSessions {
         self.sessions.misses_renewals(session.epoch)
     }
 
-    /// Returns true if the node has an open session, but this leader has received no renewal yet
-    /// and none is overdue. This is normal just after an election.
+    /// Returns true if this leader is still waiting for the first renewal of the node's open
+    /// session, and that renewal is not overdue. This is normal just after an election.
     pub fn awaits_agent(&self, ledger: &Ledger, node: NodeId) -> bool {
         let sessions = &self.sessions;
         ledger.open_session(node).is_some_and(|row| {
@@ -142,8 +149,9 @@ impl NodeSessions {
         })
     }
 
-    /// Returns true if this leader is new, and the node reports a problem with another node that is
-    /// not confirmed yet. It is then too early to tell whether that is a real fault.
+    /// Returns true if it is too early to tell whether a problem between this node and another one
+    /// is a real fault. That is the case if this leader was elected recently and the reported
+    /// problem is not confirmed yet.
     pub fn awaits_peer(&self, ledger: &Ledger, node: NodeId) -> bool {
         let is_new = self.sessions.served_ms() < Some(self.times().ttl_ms / 2);
         is_new
@@ -160,9 +168,10 @@ impl NodeSessions {
         self.sessions.served_ms() < Some(OPERATOR_AWAITED_MS) && self.reads.facts().is_loading()
     }
 
-    /// Returns the network problems that the node's agent has reported to this leader. Leaves out
-    /// problems with another node that may simply be switched off, and all problems of a deleted
-    /// Node.
+    /// Returns the network problems that the node's agent has reported to this leader.
+    ///
+    /// Leaves out a problem with reaching another node if that node may simply be switched off.
+    /// Returns nothing if this node's Node object has been deleted.
     pub fn network_problems(&self, ledger: &Ledger, node: NodeId) -> Vec<Arc<NetworkProblem>> {
         let Some((row, session)) = ledger.node(node).zip(ledger.open_session(node)) else {
             return Vec::new();
@@ -172,18 +181,21 @@ impl NodeSessions {
             let is_confirmed = |peer| self.confirms(ledger, session.epoch, peer) == Some(true);
             problem.peer.as_ref().is_none_or(is_confirmed) && !self.is_deleted(ledger, &row.name)
         });
-        // While the operator restarts, hide reports of pods that are blocked for lack of
-        // NetworkPolicy rules. Such a pod is newer than the operator's last report, and gets its
-        // rules with the next one.
+        // While the operator restarts, hide reports of pods that are blocked because they have no
+        // NetworkPolicy rules yet. Such a pod was created after the operator's last report, and
+        // gets its rules with the next report.
         problems.retain(|one| {
             one.reason != "PodClosed" || !self.reads.facts().is_operator_restarting()
         });
         problems
     }
 
-    /// Returns whether the problem that this session reports with the node `peer` is a real fault:
-    /// both nodes have finished starting, and the peer has renewed its session since the problem
-    /// was reported. Returns `None` if the peer is not renewing, or its Node is deleted.
+    /// Checks whether a problem that this session's agent reports with the node `peer` is a real
+    /// fault.
+    ///
+    /// The fault is real if both nodes have finished starting, and `peer` has renewed its session
+    /// since the problem was reported. Returns `None` if `peer` is not renewing its session, or if
+    /// its Node object is deleted.
     fn confirms(&self, ledger: &Ledger, session: SessionEpoch, peer: &NodeName) -> Option<bool> {
         let epoch = ledger.open_session(ledger.node_named(peer)?.id)?.epoch;
         let is_alive = self.sessions.is_renewing(epoch) && !self.is_deleted(ledger, peer);

@@ -24,9 +24,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a node's report waits for the operator to report its pods. The operator finds the
-/// restored servers at about the same time as the agents do. This must be less than the agent's
-/// timeout of 5 s.
+/// After a restore, the leader needs the operator's data about the pods that a node reports. This
+/// is how long it waits for that data. The operator finds the restored servers at about the same
+/// time as the agents do. The wait must be shorter than the agent's timeout of 5 s.
 const FACTS_WITHIN: Duration = Duration::from_secs(3);
 /// How often to check whether the operator's report has arrived.
 const FACTS_POLL: Duration = Duration::from_millis(100);
@@ -52,8 +52,9 @@ pub struct Report {
     pub is_ahead: bool,
 }
 
-/// What runs on a node without its agent having a record of it: containers of other plugins, pods
-/// that got their addresses without the agent, or all pods if the agent's state was lost.
+/// The sandboxes and addresses on a node that its agent has no record of. They belong to containers
+/// of other plugins, or to pods that got their addresses without the agent. If the agent's state
+/// was lost, all of the node's pods are here.
 #[derive(Clone, Debug, Default)]
 pub struct Unrecorded {
     /// Sandboxes that the agent has reconstructed from their network interfaces. The interfaces do
@@ -78,9 +79,9 @@ impl Unrecorded {
 }
 
 impl Report {
-    /// Returns all sandboxes that may be running on the node, completed with what the restored
-    /// ledger records about them. `cluster` is the node's Kubernetes cluster, if an operator has
-    /// reported it.
+    /// Returns all sandboxes that may be running on the node. Details that the report lacks are
+    /// filled in from the restored ledger. `cluster` is the node's Kubernetes cluster, if an
+    /// operator has reported it.
     fn sandboxes(self, ledger: &Ledger, node: NodeId, cluster: Option<ClusterName>) -> Vec<Live> {
         let mut all = self.live;
         let any = || {
@@ -209,9 +210,10 @@ impl NodeSessions {
         Ok(answer)
     }
 
-    /// Refuses to open a session if the node must first report its pods for a recovery. The
-    /// session's list of allocations would otherwise make the agent forget the pods that the ledger
-    /// lacks.
+    /// Refuses to open a session if the node must first report its pods for a recovery.
+    ///
+    /// A new session sends the agent the ledger's list of the node's allocations. If that came
+    /// first, the agent would forget the pods that the ledger has lost.
     pub(super) async fn ask_for_report(&self, node: &Node, is_ahead: bool) -> Result<(), Failure> {
         let id = node.id;
         let own = Refusal::Recovering {
@@ -265,9 +267,10 @@ impl NodeSessions {
     }
 }
 
-/// Returns the release policy that the pod's annotation sets. A policy from a PodNetworking rule is
-/// ignored, because the restored rules may still be out of date. The claim life cycle applies it
-/// later.
+/// Returns the release policy that the pod's annotation sets.
+///
+/// A policy from a PodNetworking rule is ignored, because the restored rules may be out of date.
+/// The leader applies the rule's policy to the claim later.
 fn annotated_policy(ledger: &Ledger, pod: &Pod, key: &AttachmentKey) -> Option<Policy> {
     let request = AddressRequest::of(pod, &Interface::named(Link::of(key)), ledger);
     match request.asked.policy {
@@ -286,8 +289,9 @@ pub(super) fn registered(
         name: name.to_string(),
     })?;
     match identity {
-        // Check the identity only if the node is already tied to a machine. The report comes before
-        // the session that makes this tie, so it must be accepted whenever that session would be.
+        // Check the identity only if the node is already tied to a machine. That tie is made when a
+        // session is opened, and the node's report comes first. So accept the report from any
+        // machine that could open the session.
         Some(said) if *said != row.identity && row.names_its_machine() => {
             let known = &row.identity;
             Err(Failure::Refused(Refusal::Invalid {

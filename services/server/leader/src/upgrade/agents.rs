@@ -8,8 +8,8 @@ use berthd_facts::Kubelet;
 use berthd_replica::versions::Wait;
 use std::collections::BTreeSet;
 
-/// Returns the nodes that have ever had an agent, in lower case like Kubernetes node names. Nodes
-/// whose session has ended are included, because their new agent may be failing to start.
+/// Returns the names of the nodes that have ever had an agent, in lower case as in Kubernetes.
+/// Includes nodes whose session has ended, because their upgraded agent may be failing to start.
 pub(super) fn nodes(ledger: &Ledger) -> BTreeSet<NodeName> {
     ledger
         .nodes()
@@ -37,8 +37,10 @@ pub(super) fn check(
     }
 }
 
-/// Returns true if Kubernetes reports the node as not ready or deleted. Without a report the node
-/// counts as up, because the operator itself may be the part of the upgrade that has failed.
+/// Returns true if Kubernetes reports the node as not ready or deleted.
+///
+/// If the operator has not reported on the node, it counts as up. The operator's own upgrade may
+/// have failed, so its silence proves nothing.
 fn is_down(reads: &Reads, node: &NodeName, all: &BTreeSet<NodeName>) -> bool {
     let is_ours = |name: &str| NodeName::new(name).is_ok_and(|name| all.contains(&name));
     let mut is_down = false;

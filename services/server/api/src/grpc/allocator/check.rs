@@ -104,8 +104,8 @@ pub(super) async fn own_attachment(
         own_node(caller, node)?;
     }
     let Some(key) = request.named.key() else {
-        // Without a complete key, the attachment is only searched for on the caller's own node, so
-        // no further check is needed.
+        // The DEL has an incomplete key, so its attachment is only searched for on the caller's own
+        // node. No further check is needed.
         return Ok(());
     };
     let node = backend.reads.read_stale(move |ledger, _| {
@@ -183,8 +183,9 @@ pub(super) async fn status(
         .await
 }
 
-/// Returns the node's zone. For an unregistered node, returns the zone that its first ADD would
-/// register it in, because a container runtime sends no ADD until STATUS succeeds.
+/// Returns the node's zone. For an unregistered node, returns the zone in which its first ADD would
+/// register it. STATUS must succeed for such a node, because the container runtime sends no ADD
+/// until it does.
 async fn zone_of(backend: &Backend, node: &NodeName) -> Result<Result<Zone, Obstacle>, Failure> {
     let name = node.clone();
     let registered = backend

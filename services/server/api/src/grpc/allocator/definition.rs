@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 const SUBNETS: &str = "definition.subnets";
 const RANGES: &str = "definition.subnets.ranges";
-/// The maximum number of messages about refused or unknown configuration keys that are kept. The
-/// leader caches these settings, so their size must be limited.
+/// Limits how many messages about refused or unknown configuration keys are kept for a network. The
+/// leader caches each network's settings, so their size must be limited.
 const SENTENCES_MAX: usize = 8;
 /// The number of characters at which each text in a network's settings is truncated, to limit the
 /// size of the leader's cache.

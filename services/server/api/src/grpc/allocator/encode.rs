@@ -38,15 +38,17 @@ pub(super) fn allocated(allocated: &Allocated, facts: &Facts) -> AllocateRespons
     }
 }
 
-/// Returns the name of the fencing mode that protects this allocation when its addresses move to
-/// another pod. Dynamic addresses are never reassigned because a session ends, so lease and overlay
-/// fencing do not apply to them.
+/// Returns the name of the allocation's fencing mode. This mode says how the old pod is cut off
+/// before its addresses go to another pod.
+///
+/// The modes `lease` and `overlay` only apply to static addresses. A dynamic address is never
+/// reassigned just because its node's session has ended.
 pub(in crate::grpc) fn fencing(allocation: &Allocation, vswitch: &VSwitch) -> &'static str {
     fencing_of(allocation.claim, vswitch)
 }
 
-/// Returns the name of the fencing mode for an address of this vSwitch, given its claim. Without a
-/// claim, lease and overlay fencing are reported as manual.
+/// Returns the name of the fencing mode for an address of this vSwitch. `claim` is `None` for a
+/// dynamic address, which gets `manual` in place of `lease` or `overlay`.
 pub(in crate::grpc) fn fencing_of(claim: Option<ClaimId>, vswitch: &VSwitch) -> &'static str {
     match (vswitch.fencing(), claim) {
         (Fencing::Lease | Fencing::Overlay, None) => Fencing::Manual.name(),

@@ -36,8 +36,9 @@ pub(super) async fn allocate_all(
     backend.admission.allocate_all(requests).await
 }
 
-/// Handles a CNI GC, which succeeds without doing anything if the node exists in Kubernetes but is
-/// not registered yet. A container runtime sends a GC when it starts, before the node's first ADD.
+/// Handles a CNI GC. If the node exists in Kubernetes but is not registered yet, succeeds without
+/// doing anything. This case is normal, because a container runtime sends a GC when it starts,
+/// before the node's first ADD.
 pub(super) async fn collect(backend: &Backend, request: Collect) -> Result<Collected, Failure> {
     let node = request.node.clone();
     match backend.admission.collect(request).await {

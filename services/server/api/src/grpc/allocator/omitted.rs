@@ -1,8 +1,8 @@
 //! Handles calls that omit `invoked_at_ms`, `boot_id`, the cluster, or the `node` of a DEL.
 //!
-//! These fields cannot be made mandatory, because every earlier release accepts a CNI plugin that
-//! never sends them. A call is only refused if the omission would lead to a wrong result. Checking
-//! that needs a read of the ledger, which complete calls skip.
+//! These fields cannot be made mandatory, because earlier releases accept CNI plugins that never
+//! send them. A call is only refused if the omission would lead to a wrong result. That check needs
+//! a read of the ledger, so it is skipped for calls that have all the fields.
 
 use crate::grpc::decode::{DEFAULT_CLUSTER, Decoded, invalid};
 use berth_domain::Ledger;
@@ -73,8 +73,8 @@ pub(super) fn check_interfaces(requests: &[Allocate]) -> Decoded<()> {
     check("pod", |one| one.pod.name.as_bytes().is_empty())
 }
 
-/// Refuses an `AllocateAll` in which one interface omits the cluster while another names a
-/// non-default cluster. The first would otherwise end up in the default cluster.
+/// Refuses an `AllocateAll` in which one interface omits the cluster while another names a cluster
+/// other than the default. The pod's interfaces would otherwise end up in different clusters.
 pub(super) fn check_clusters(interfaces: &[AllocateRequest]) -> Decoded<()> {
     let keys = interfaces.iter().flat_map(|request| &request.attachment);
     let mut clusters = keys.map(|key| key.cluster.as_str());
@@ -102,9 +102,11 @@ pub(super) fn explain_add(failure: Failure, request: &Allocate) -> Failure {
     }
 }
 
-/// Fills in the fields that a DEL has omitted, or refuses it if it would miss its allocation. A DEL
-/// without a boot ID gets that of its ADD, so that the tombstone it leaves also rejects a delayed
-/// copy of that ADD.
+/// Fills in the fields that a DEL has omitted. Refuses the DEL if the omission would keep it from
+/// finding its allocation.
+///
+/// A DEL without a boot ID gets the boot ID of its ADD. The ledger remembers each DEL (as a
+/// "tombstone"), and needs the boot ID to reject a delayed copy of that ADD.
 pub(super) async fn complete_del(backend: &Backend, request: &mut Release) -> Result<(), Failure> {
     let asked = request.clone();
     let rows = backend.reads.read(move |ledger| targets(ledger, &asked));
@@ -127,9 +129,10 @@ pub(super) async fn complete_del(backend: &Backend, request: &mut Release) -> Re
     Ok(())
 }
 
-/// Assigns the default cluster to a DEL that has no cluster and matches no allocation. Only a DEL
-/// with a complete key leaves a tombstone, which is needed to reject a delayed ADD that also omits
-/// the cluster.
+/// Fills in the default cluster for a DEL that names no cluster and matches no allocation.
+///
+/// The matching ADD may simply be delayed, and would also get the default cluster. To reject that
+/// ADD, the ledger must remember the DEL, which it only does if the DEL's key is complete.
 async fn assume_default_cluster(backend: &Backend, request: &mut Release) -> Result<(), Failure> {
     let mut named = request.named.clone();
     named.cluster = ClusterName::new(DEFAULT_CLUSTER).ok();
@@ -162,8 +165,9 @@ pub(super) async fn check_gc_cluster(backend: &Backend, request: &Collect) -> Re
     Err(invalid("cluster", reason).into())
 }
 
-/// Refuses a GC that omits its time or boot ID, if the omission could make it keep a stale
-/// allocation or release one that is newer than its list.
+/// Refuses a GC that omits its time or boot ID, if that could lead to a wrong result. Without these
+/// fields, the GC might keep a stale allocation, or release one that was made after the runtime
+/// listed its attachments.
 pub(super) async fn check_gc(backend: &Backend, request: &Collect) -> Result<(), Failure> {
     if is_ordered(&request.boot, request.invoked_at_ms) {
         return Ok(());
@@ -181,8 +185,8 @@ pub(super) async fn check_gc(backend: &Backend, request: &Collect) -> Result<(),
     Ok(check_order(&rows, &request.boot, request.invoked_at_ms)?)
 }
 
-/// Refuses a call that appears to be older than the ADD of one of these allocations, if its missing
-/// time or boot ID may be the reason.
+/// Refuses a call that looks older than the ADD of one of these allocations, but may only look so
+/// because it lacks its time or boot ID.
 fn check_order(rows: &[Arc<Allocation>], boot: &BootId, invoked_at_ms: u64) -> Decoded<()> {
     let mut later = rows.iter().filter(|row| row.invoked_at_ms > invoked_at_ms);
     match invoked_at_ms {
@@ -198,8 +202,9 @@ fn on_node(ledger: &Ledger, name: &NodeName) -> Option<Rows> {
     Some(ledger.node_allocations(node.id).cloned().collect())
 }
 
-/// Returns the allocations that a DEL refers to: the one with exactly its key, or else those of its
-/// container on its node.
+/// Returns the allocations that a DEL refers to. That is the allocation with exactly the DEL's key,
+/// if there is one. Otherwise it is every allocation on the DEL's node that matches the given parts
+/// of the key.
 pub(super) fn targets(ledger: &Ledger, request: &Release) -> Rows {
     let exact = request.named.key();
     let exact = exact.and_then(|key| ledger.allocation(&key).cloned());
