@@ -24,9 +24,11 @@ const USUAL_PERIOD: Duration = Duration::from_secs(5);
 /// How long a task must fail continuously before it is reported as a problem in `berthctl status`.
 const FAILING_AFTER: Duration = Duration::from_secs(60);
 
-/// The error of one round of a task. Keep any `berth_client::Error` as the error itself or as one
-/// of its sources, so that an outage of the servers is recognized. `#[error(transparent)]` would
-/// hide it.
+/// The error of one round of a task.
+///
+/// The runner recognizes an outage of the servers by finding a `berth_client::Error` in the error
+/// chain. So keep that error as the error itself or as one of its sources. `#[error(transparent)]`
+/// would hide it.
 pub type TaskError = Box<dyn Error>;
 
 /// The state that all of the operator's tasks and caches share. Clones refer to the same state.
@@ -190,8 +192,9 @@ impl Task {
             None => info!("can {} now", self.name),
         }
         self.error = text;
-        // Do not count an outage of the servers as a task failure. It has its own alerts, and a
-        // report about it would only reach the servers after it is over.
+        // Do not count an outage of the servers as a task failure. An outage has its own alerts.
+        // Also, failures are reported to the servers, which would get this report only after the
+        // outage is over.
         let is_failure = error.is_some_and(|error| !is_outage(error));
         self.failing_since = is_failure.then(|| self.failing_since.unwrap_or_else(Instant::now));
         self.publish();

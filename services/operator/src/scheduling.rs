@@ -1,6 +1,8 @@
-//! Makes the Kubernetes scheduler place pods only on nodes that can give them an address. Every
-//! operator adds resource requests to new pods, and the leading operator maintains the Nodes'
-//! extended resources. The servers compute both.
+//! Makes the Kubernetes scheduler place pods only on nodes that can give them an address.
+//!
+//! This uses extended resources. Every operator replica runs a webhook that adds resource requests
+//! to new pods. The leading operator writes each Node's capacity. The servers compute both the
+//! requests and the capacities.
 
 mod admission;
 mod elsewhere;
@@ -128,8 +130,9 @@ impl<'a> Scheduling<'a> {
             .await
     }
 
-    /// Delays shutdown briefly, so that the webhook keeps answering. A drain stops the operator at
-    /// the same moment as the node's other pods are being recreated.
+    /// Delays shutdown briefly, so that the webhook keeps answering. This matters when the
+    /// operator's node is drained: the other evicted pods are recreated at that moment, and each of
+    /// them needs the webhook.
     pub async fn linger(&self) {
         if self.is_on() {
             sleep(LINGER).await;

@@ -1,6 +1,9 @@
-//! Manages the chart's server pods as nodes come and go. It chooses the server that creates the
-//! cluster, publishes the servers' addresses, moves raft votes between nodes, and keeps a copy of
-//! the ledger's claims in Kubernetes. It also rebuilds the cluster if the servers' nodes are lost.
+//! Manages Berth's server pods as nodes come and go. This module:
+//! - chooses the server that creates a new cluster,
+//! - publishes the servers' addresses,
+//! - changes which servers are raft voters,
+//! - keeps a copy of the ledger's claims (static addresses) in Kubernetes, and
+//! - rebuilds the cluster if the servers' nodes are lost.
 
 mod apis;
 mod budget;

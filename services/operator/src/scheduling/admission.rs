@@ -63,8 +63,9 @@ async fn review(berth: &Client, settings: Option<Settings>, body: &[u8]) -> Opti
             mutation::asks_for_terway(pod).then_some(OF_TERWAY),
         ];
         response["warnings"] = warnings.into_iter().flatten().collect();
-        // If the servers did not answer, add only the general pod resource. Also requesting a new
-        // address could block a pod that already has a static one.
+        // If the servers did not answer, request only the resource that every Berth pod needs. Do
+        // not also request a new address. The pod may already have a static address, and the extra
+        // request could keep it from being scheduled.
         let placement = placement.unwrap_or_else(|| GetPodPlacementResponse {
             resources: vec![POD.to_owned()],
             ..GetPodPlacementResponse::default()
@@ -78,8 +79,8 @@ async fn review(berth: &Client, settings: Option<Settings>, body: &[u8]) -> Opti
     )
 }
 
-/// Converts the pod in an admission request into a report for the servers. The status is dropped,
-/// because a pod copied from another one still has the old status at this point.
+/// Converts the pod in an admission request into a report for the servers. The status is dropped:
+/// if the pod is a copy of another pod, it still has the original's status during admission.
 fn fact(request: &Value) -> Option<PodFact> {
     let pod = json!({"metadata": request["object"]["metadata"], "spec": request["object"]["spec"]});
     let Report::Pod(fact) = serde_json::from_str::<Pod>(&pod.to_string()).ok()?.fact() else {
@@ -96,9 +97,9 @@ async fn placement(
     network: PodNetwork,
     pod: PodFact,
 ) -> Option<GetPodPlacementResponse> {
-    // Add no requests to a pod that needs no address, or that has a `nodeName` and so bypasses the
-    // scheduler. On a full node, the kubelet would reject such a pod, and its controller would
-    // recreate it endlessly.
+    // Add no resource requests if the pod needs no address, or if it already has a `nodeName`. A
+    // pod with a `nodeName` bypasses the scheduler. If its node lacked the resource, the kubelet
+    // would reject the pod, and its controller would recreate it endlessly.
     if pod.no_address || !pod.node.is_empty() {
         return Some(GetPodPlacementResponse::default());
     }

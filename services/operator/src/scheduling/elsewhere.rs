@@ -1,8 +1,8 @@
-//! Detects pods that can only run on virtual or Windows nodes, where Berth's resource requests and
-//! affinity could keep them from starting. This module does no I/O.
+//! Detects pods that can only run on virtual or Windows nodes. Berth does not run on such nodes, so
+//! its resource requests and affinity could keep these pods from starting. This module does no I/O.
 //!
-//! A pod that merely tolerates such nodes still needs the requests. Without them, it would wait on
-//! a full ordinary node instead of overflowing to a virtual one.
+//! A pod that can run on both ordinary and virtual nodes still needs the requests. Without them, it
+//! could be placed on an ordinary node that has no addresses left, instead of on a virtual node.
 
 use berth_conventions::nodes::UNSUPPORTED;
 use serde_json::{Value, json};

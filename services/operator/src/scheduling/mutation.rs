@@ -2,7 +2,7 @@
 //! module does no I/O.
 //!
 //! The pod may be a copy of one that was already patched, for example from a backup or
-//! `kubectl debug`. So earlier changes are undone first.
+//! `kubectl debug`. So the patch first undoes what Berth added to the original.
 
 use berth_conventions::resources;
 use berth_proto::v1::GetPodPlacementResponse;
@@ -65,8 +65,8 @@ pub fn patch(pod: &Value, placement: &GetPodPlacementResponse) -> Option<Vec<Val
     Some(changes.into_iter().map(operation).collect())
 }
 
-/// Returns a container's `resources` with Berth's and Terway's entries replaced by one unit of each
-/// of `names`. Returns `None` if that changes nothing.
+/// Removes Berth's and Terway's extended resources from a container's `resources`, and adds one
+/// unit of each resource in `names`. Returns the result, or `None` if nothing changed.
 fn with_requests(before: &Value, names: &[String]) -> Option<Value> {
     let mut after = before.clone();
     for key in LISTS {
@@ -164,9 +164,11 @@ impl Added {
         }
     }
 
-    /// Adds Berth's requirements and preference to `affinity`. Node selector terms are
-    /// alternatives, so every term gets the requirements. An empty term matches no node, and is
-    /// left empty.
+    /// Adds Berth's requirements and preference to `affinity`.
+    ///
+    /// A node only has to match one of the node selector terms, so the requirements are added to
+    /// every term. An empty term is left alone: it matches no node, and adding requirements would
+    /// make it match some.
     fn add_to(&self, affinity: &mut NodeAffinity) {
         if let Some(term) = &self.preferred {
             affinity

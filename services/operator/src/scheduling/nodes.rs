@@ -24,15 +24,17 @@ use crate::objects::Quantities;
 use crate::runner::{Runner, TaskError};
 
 /// The shortest and longest pause between two rounds. Within these bounds, the pause is ten times
-/// the servers' response time, so that a large cluster does not keep them busy.
+/// as long as the servers took to answer. This limits the load on the servers in a large cluster,
+/// where answers take longer.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
-/// The most Nodes to patch in one round. The values for any further Nodes would be outdated before
-/// they were written.
+/// The maximum number of Nodes to patch in one round. Patching more would take so long that the
+/// values would be outdated before they were written.
 const PATCHES_MAX: usize = 200;
 /// The most Node patches that are in flight at the same time.
 const PATCHES_AT_ONCE: usize = 16;
-/// The free capacity below which a Node's resource is lowered in two steps. It exceeds the number
-/// of pods that the scheduler can place on one node while a patch is in flight.
+/// If a Node has fewer free units of a resource than this, the resource's capacity is lowered in
+/// two steps (see `changes`). The margin is larger than the number of pods that the scheduler can
+/// place on one node while a patch is in flight.
 const MARGIN: u32 = 10;
 
 /// The changes to a Node's extended resources. As in a JSON merge patch, `None` removes a resource.
@@ -144,10 +146,14 @@ fn status_patch(changes: &Changes, missing_zone: &str) -> Patch<Value> {
     Patch::Merge(patch)
 }
 
-/// Computes the patch from a Node's `present` resources to the `wanted` ones. A nearly exhausted
-/// resource is lowered in two rounds, and is removed in the first. Otherwise the kubelet would
-/// reject a pod that was just scheduled against the old value. No other resource is raised
-/// meanwhile, because that pod may have used the capacity that is being moved.
+/// Computes the patch that changes a Node's extended resources from `present` to `wanted`.
+///
+/// Lowering a nearly exhausted resource is risky. The scheduler may have just placed a pod based on
+/// the old value, and the kubelet would then reject that pod. So the resource is removed in this
+/// round, and gets its lower value in the next.
+///
+/// While a resource is being removed, no other resource is raised. The capacity may be moving from
+/// one resource to the other, and the newly placed pod may already have used it.
 fn changes(present: &Quantities, wanted: &[NodeResource]) -> Changes {
     let mut changes: Changes = present.0.keys().map(|name| (name.clone(), None)).collect();
     for NodeResource {

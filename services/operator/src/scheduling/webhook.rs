@@ -1,8 +1,8 @@
 //! Sets up the admission webhook: its certificate, its listener, and its entry in the chart's
 //! MutatingWebhookConfiguration.
 //!
-//! The chart leaves that object empty, because `helm template` can determine neither the CA nor
-//! whether the cluster is new.
+//! The chart creates that configuration without any entries. `helm template` could not fill it in,
+//! because it knows neither the CA nor whether the cluster is new.
 
 use std::net::SocketAddr;
 
@@ -33,8 +33,8 @@ pub(super) struct Webhook<'a> {
     secrets: Secrets,
     configurations: Api<MutatingWebhookConfiguration>,
     is_serving: bool,
-    /// True once this process has written the webhook's entry. It is always written once, because
-    /// an older release may have written a different one.
+    /// True once this process has written the webhook's entry. Each process writes the entry at
+    /// least once, even if it exists, because an older release may have written different settings.
     is_registered: bool,
 }
 
@@ -62,8 +62,8 @@ impl<'a> Webhook<'a> {
             certificate,
             key,
         };
-        // Use an observer (read-only) identity, so that the same certificate also lets the webhook
-        // query the servers but not change anything.
+        // The webhook uses this certificate both to serve requests and to call Berth's servers.
+        // Give it the observer role, which can query the servers but not change anything.
         let subject = Subject {
             name: format!("observer/{NAME}"),
             hosts: vec![format!(

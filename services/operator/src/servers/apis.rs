@@ -58,8 +58,8 @@ impl Apis {
         Ok(within(self.of().list(&self.selector)).await?.items.pop())
     }
 
-    /// Fetches the named ConfigMap. Returns an empty one if it does not exist, or if the operator's
-    /// role comes from an earlier release and may not read it.
+    /// Fetches the named ConfigMap. Returns an empty one if it does not exist, or if RBAC forbids
+    /// reading it. The latter happens when the operator runs with the role of an earlier release.
     pub async fn map(&self, name: &str) -> Result<ConfigMap, Failure> {
         match within(self.maps.get_opt(name)).await {
             Err(failure) if failure.is(FORBIDDEN) => Ok(ConfigMap::default()),

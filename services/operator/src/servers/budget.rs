@@ -1,5 +1,8 @@
-//! Manages a PodDisruptionBudget that keeps one operator running while a server's eviction depends
-//! on the operator. Without it, a drain of all nodes might never finish.
+//! Manages a PodDisruptionBudget for the operator's own pods.
+//!
+//! Sometimes a server cannot be evicted until the operator has acted. The budget keeps one operator
+//! running during that time. Without it, a drain of all nodes could evict every operator first, and
+//! then never finish.
 
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -14,8 +17,9 @@ use crate::failure::{Failure, within};
 const NAME: &str = "berth-operator";
 pub const OPERATORS: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=operator";
 
-/// Returns true if there is a second operator pod, and operators can run on every node that has a
-/// server. Otherwise the budget could block a drain indefinitely.
+/// Returns true if the operator's PodDisruptionBudget can be used safely. There must be a second
+/// operator pod, and operators must be allowed to run on every node that has a server. Otherwise
+/// the budget could block a drain indefinitely.
 pub fn is_possible(snapshot: &Snapshot) -> bool {
     let mut nodes = snapshot
         .servers

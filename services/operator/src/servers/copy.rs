@@ -1,8 +1,9 @@
-//! Stores a copy of the ledger's claims and settings in Kubernetes, for rebuilding the cluster. The
-//! leader produces the copy, and this module only stores it.
+//! Stores a copy of the ledger's claims and settings in Kubernetes, from which the cluster can be
+//! rebuilt. The leading server produces the copy, and this module only stores it.
 //!
-//! The copy is split across Secrets in one of three slots. A new copy is written to a slot that the
-//! ConfigMap `berth-copy` does not reference, and takes effect when that ConfigMap is updated.
+//! A copy is split across several Secrets. There are three sets of such Secrets, called slots, and
+//! the ConfigMap `berth-copy` says which slots are in use. A new copy is written to an unused slot,
+//! and takes effect when the ConfigMap is updated.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -33,16 +34,17 @@ const SLOTS: [&str; 3] = ["a", "b", "c"];
 const SECRET_BYTES_MAX: usize = 1 << 20;
 /// How often the leader is asked whether the claims or settings have changed.
 const ASK_EVERY: Duration = Duration::from_secs(2);
-/// The longest wait for each message of the leader's stream of the copy.
+/// The longest wait for each message while the leading server streams the copy to the operator.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// How often the Secrets are rewritten if they differ from the ledger, even without a ledger
-/// change. This restores a Secret that was deleted.
+/// How often the stored Secrets are compared with the ledger, even if the ledger has not changed.
+/// Any Secret that differs is rewritten, so a deleted Secret is restored.
 const VERIFY_EVERY: Duration = Duration::from_secs(300);
 /// How long updates may fail before the stored copy is treated as out of date.
 const STALE_AFTER: Duration = Duration::from_secs(30);
 /// The key in the ConfigMap `berth-copy` that explains why the stored copy is out of date.
 const PROBLEM: &str = "problem";
-/// The key, in the copy's first Secret, that holds the last known addresses of the nodes.
+/// The key under which the nodes' last known addresses are stored. It is in the first Secret of the
+/// copy.
 const NODES: &str = "nodes";
 const IS_BEHIND: &str = "the servers' ledger lacks changes that Kubernetes' copy of the claims and settings has, so the operator \
     neither updates that copy nor rebuilds from it. To go back to the copy, run `kubectl berth restore --force --copy only`; to keep the \
@@ -90,8 +92,8 @@ impl Manifest {
             .unwrap_or_default()
     }
 
-    /// Makes `copy` the current copy. If the cluster was recovered since the old copy was made, the
-    /// old one is kept as the previous copy.
+    /// Makes `copy` the current copy. If a disaster recovery has happened since the old copy was
+    /// made, the old copy is kept as the previous one.
     fn replace(&mut self, copy: &LedgerCopy) {
         let position = copy.position.clone().unwrap_or_default();
         let former = self.copy(CURRENT).filter(|old| {
@@ -229,8 +231,8 @@ impl Keeper<'_> {
         self.unstored_since = stored
             .is_err()
             .then(|| self.unstored_since.unwrap_or_else(Instant::now));
-        // Record the lasting failure in the ConfigMap, so that another operator does not treat the
-        // old copy as current.
+        // If storing has been failing for a while, record that in the ConfigMap. Otherwise another
+        // operator would treat the old copy as current.
         if self
             .unstored_since
             .is_some_and(|since| since.elapsed() > STALE_AFTER)

@@ -37,8 +37,9 @@ pub struct Data {
     pub folder: Folder,
     /// The name of the server whose PVC is bound to this folder, if there is one.
     pub server: Option<String>,
-    /// An identifier for the folder's ledger, if that ledger belongs to an earlier installation or
-    /// has replaced the running one.
+    /// Set if the folder holds a ledger other than the running cluster's, and then identifies that
+    /// ledger. Such a ledger is from an earlier installation, or from a cluster that replaced the
+    /// running one in a recovery.
     pub other_ledger: Option<String>,
 }
 
@@ -49,17 +50,19 @@ pub struct Inventory {
     /// Identifies the current installation, according to the copy of the ledger in Kubernetes.
     /// `None` if there is no such copy.
     pub lineage: Option<Lineage>,
-    /// True if the operator can ask the nodes for their folders. It cannot if its role comes from
-    /// an earlier chart.
+    /// True if the operator can ask the nodes for their folders. It is false if the operator's RBAC
+    /// role comes from an earlier Helm chart, which lacks the permission.
     pub is_surveyed: bool,
-    /// The PersistentVolumes of other StorageClasses that earlier servers left behind. Only a pod
-    /// could read their contents. This is filled only before a cluster has been created.
+    /// The names of PersistentVolumes that earlier servers left behind, and that other
+    /// StorageClasses provide. The operator does not know their contents, because only a pod that
+    /// mounts them could read them. The list is filled only before a cluster has been created.
     pub retained_volumes: Vec<String>,
     pub published: ConfigMap,
 }
 
-/// Asks the running servers about their disks, and stores the answers in `snapshot`. While there is
-/// a leader, ready servers are skipped because they are known to be in the cluster.
+/// Asks the running servers about their disks, and stores the answers in `snapshot`. While the
+/// cluster has a leader, servers with a ready pod are skipped, because they are known to be working
+/// members.
 pub async fn ask_servers(berth: &Client, snapshot: &mut Snapshot, has_leader: bool) {
     let clients = berth.within(ANSWER_WITHIN).each();
     let asked = snapshot.servers.iter_mut();
@@ -70,8 +73,8 @@ pub async fn ask_servers(berth: &Client, snapshot: &mut Snapshot, has_leader: bo
         let (_, client) = clients.get(super::record::ordinal(&name)?)?;
         let answer = client.get_disk(Default::default()).await.ok()?;
         let disk: Disk = serde_json::from_str(&answer.json).ok()?;
-        // Check that the answer comes from this pod. After a restore of etcd, a pod with the same
-        // name that Kubernetes has forgotten may still be running.
+        // Check that the answer comes from the expected pod. After etcd is restored from a backup,
+        // another pod with the same name may still be running without Kubernetes knowing about it.
         let is_this_pod =
             disk.server == name && (disk.own.name.is_empty() || disk.own.name == server.folder);
         server.disk = is_this_pod.then_some(disk);
@@ -80,8 +83,9 @@ pub async fn ask_servers(berth: &Client, snapshot: &mut Snapshot, has_leader: bo
     .await;
 }
 
-/// Merges the nodes' folder lists with the servers' answers, most recently changed first. A
-/// server's answer replaces its node's list, because it is more recent.
+/// Builds one list of all data folders, with the most recently changed first. `folders` holds what
+/// each node has reported. If a server on a node has also described its disk, that description is
+/// used instead, because it is more recent.
 pub fn gather(snapshot: &Snapshot, mut folders: Folders) -> Vec<Data> {
     let mut mounts = BTreeMap::new();
     for server in &snapshot.servers {
@@ -119,9 +123,9 @@ impl Data {
         }
     }
 
-    /// Returns an identifier for this folder's ledger if it is a different ledger that an
-    /// administrator must be told about. `running` describes the running cluster, and is `None`
-    /// before one has been created.
+    /// Checks whether this folder holds a ledger other than the running cluster's, which an
+    /// administrator must be told about. If so, returns that ledger's identifier. `running`
+    /// describes the running cluster, and is `None` if no cluster has been created yet.
     fn other_ledger(&self, running: Option<&Summary>) -> Option<String> {
         let Some(own) = &self.folder.summary else {
             return (running.is_none() && self.server.is_none()).then(|| self.folder.name.clone());
@@ -154,9 +158,12 @@ impl Inventory {
         })
     }
 
-    /// Marks the folders that hold a different ledger than the running cluster's. This is only
-    /// possible if the leader's member `list` matches the copy in Kubernetes, or if no cluster has
-    /// been created yet.
+    /// Marks the folders that hold a ledger other than the running cluster's. `list` is the
+    /// leader's member list.
+    ///
+    /// The running cluster is identified by the copy of its ledger in Kubernetes. So nothing is
+    /// marked unless that copy has the same cluster id as `list`, or no cluster has been created
+    /// yet.
     pub fn mark_other_ledgers(&mut self, list: Option<&ListMembersResponse>, has_begun: bool) {
         let running = self.lineage.as_ref().zip(list);
         let running = running.filter(|(copy, list)| copy.summary.cluster_id == list.cluster_id);
@@ -204,8 +211,8 @@ impl Inventory {
         all
     }
 
-    /// Returns a message that asks an administrator to continue with or dismiss another ledger, if
-    /// one was found on disk.
+    /// If another ledger was found on disk, returns a message for the administrator. It asks
+    /// whether to continue with that ledger or to dismiss it.
     pub fn other_ledger(&self) -> Option<String> {
         let (_, found) = self.undecided().into_iter().next()?;
         Some(format!(
@@ -236,9 +243,11 @@ impl Inventory {
         (choose(&candidates, self.lineage.as_ref()), described)
     }
 
-    /// Writes the folders that were found to the ConfigMap `berth-disks`. `waiting` explains why
-    /// there is no leader. While there is a leader, the running servers' own folders are omitted,
-    /// because they change constantly.
+    /// Writes the data folders that were found to the ConfigMap `berth-disks`. If the cluster has
+    /// no leader, `waiting` explains why.
+    ///
+    /// While there is a leader, the folders that running servers use are omitted, because their
+    /// contents change constantly.
     pub async fn publish(
         &self,
         apis: &Apis,

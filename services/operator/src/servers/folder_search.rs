@@ -27,14 +27,14 @@ use crate::failure::{CONFLICT, FORBIDDEN, Failure, within};
 use crate::runner::{Runner, TaskError};
 use berth_operator_node::files;
 
-/// Set by the operator on the ConfigMap berth-hosts to ask the nodes which folders with server data
-/// they have. The events with which the nodes answer have it as a label, and as an annotation that
-/// holds the answer.
+/// The key with which the operator asks the nodes for their server data folders. The operator sets
+/// it as an annotation on the ConfigMap berth-hosts. Each node answers with an event that uses this
+/// key twice: as a label with the request's id, and as an annotation with the folder list.
 const SURVEY: &str = "berth.io/disk-survey";
 /// How long the nodes have to answer a request for their data folders.
 pub const OPEN_FOR: Duration = Duration::from_secs(20);
-/// How often the nodes are asked again while the cluster has a leader. This is well within the hour
-/// for which Kubernetes keeps the events with their answers.
+/// How often the nodes are asked again while the cluster has a leader. The answers are Kubernetes
+/// events, which expire after an hour, so the interval is well below that.
 const RENEW_EVERY: Duration = Duration::from_secs(1_800);
 /// The shortest interval between two reads of the nodes' answers.
 const READ_EVERY: Duration = Duration::from_secs(4);
@@ -51,8 +51,8 @@ pub struct Survey {
     /// The answers to the previous request. They stay in use until the nodes have had time to
     /// answer the current one.
     previous: Folders,
-    /// The answers to the current request. `None` if the operator's role comes from an earlier
-    /// chart and may not read them.
+    /// The answers to the current request. It is `None` if RBAC forbids reading them, because the
+    /// operator's role comes from an earlier Helm chart.
     current: Option<Folders>,
 }
 
@@ -119,9 +119,10 @@ impl Survey {
     }
 }
 
-/// Returns the path of the file through which the node's folder list is passed between containers.
-/// The container that can see the node's disk has no Kubernetes token, so it writes the list next
-/// to the agent's socket.
+/// Returns the path of the file that passes the node's list of data folders from one container to
+/// another. The container that can see the node's disk has no Kubernetes token, so it cannot answer
+/// the operator itself. It writes the list next to the agent's socket, where the container with the
+/// token reads it.
 fn list_file(socket: &Path) -> PathBuf {
     socket.with_file_name("server-folders.json")
 }

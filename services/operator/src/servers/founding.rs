@@ -1,5 +1,5 @@
-//! Chooses the server that creates a new cluster. No server is chosen while an earlier
-//! installation's ledger is on disk and awaits a decision.
+//! Chooses the server that creates a new cluster. If data from an earlier installation is found on
+//! disk, no server is chosen until an administrator has decided what to do with that data.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use super::snapshot::{Snapshot, Timers};
 use super::{nodes, volumes};
 use crate::failure::{Failure, within};
 
-/// How long to wait for a node that has an earlier server's volume to start its agent and report
-/// the volume's contents.
+/// How long cluster creation waits for a node that still has a volume from an earlier server. In
+/// this time, the node's agent pod should start and report what the volume contains.
 const REPORTED_WITHIN: Duration = Duration::from_secs(90);
 /// How often the PersistentVolumes are listed again while no cluster has been created.
 const LIST_EVERY: Duration = Duration::from_secs(20);
@@ -73,8 +73,9 @@ impl Founding {
     }
 }
 
-/// Returns true if the volume was left behind by an earlier server. That includes a volume bound to
-/// the PVC `berth-survivor`, which `kubectl berth recover` uses while reading it.
+/// Returns true if the volume was left behind by an earlier server. A volume that is bound to the
+/// PVC `berth-survivor` also counts, because `kubectl berth recover` uses that PVC to read an old
+/// server's volume.
 fn is_retained(volume: &PersistentVolume) -> bool {
     let volume = serde_json::json!(volume);
     let claim = volume["spec"]["claimRef"]["name"]
@@ -87,8 +88,9 @@ fn is_retained(volume: &PersistentVolume) -> bool {
     claim == "berth-survivor" || was_a_servers && volume["status"]["phase"] == "Released"
 }
 
-/// Returns true if the PVC of the server that was chosen to create the cluster still exists. The
-/// choice must not change while it does, because the volume may already hold a cluster.
+/// Returns true if a server was already chosen to create the cluster, and its PVC still exists. No
+/// other server may be chosen in that case, because the first one may already have created a
+/// cluster on its volume.
 async fn has_first_claim(apis: &Apis, members: &Members) -> Result<bool, Failure> {
     let Some(name) = members
         .voters

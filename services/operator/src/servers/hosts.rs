@@ -1,8 +1,9 @@
 //! Publishes the node address of each server as a hosts file in a ConfigMap.
 //!
-//! Clients know the servers by their Services' addresses, which never change. But those addresses
-//! do not work without kube-proxy, and they lead to a node's old address as long as the pod's
-//! status still shows it.
+//! Clients are configured with the addresses of the servers' Services, which never change. But
+//! Service addresses do not work without kube-proxy. Also, if a node's address changes, the Service
+//! keeps pointing to the old one until the pod's status is updated. The hosts file lets clients
+//! connect to the nodes directly.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,15 +23,17 @@ pub const CONFIG_MAP: &str = "berth-hosts";
 const KEY: &str = "hosts";
 /// The name that ends the trace collector's line in the hosts file.
 const COLLECTOR: &str = "berth-trace-collector";
-/// Set by the operator on the servers' pods. It holds the version of the ConfigMap berth-hosts, so
-/// that the kubelet refreshes the mounted file as soon as the ConfigMap changes.
+/// An annotation that the operator sets on the servers' pods. It holds the version of the ConfigMap
+/// berth-hosts. Updating a pod makes the kubelet refresh its mounted files at once, so the servers
+/// see a new hosts file without delay.
 const VERSION: &str = "berth.io/hosts-version";
 
 /// Keeps the ConfigMap `berth-hosts`, which maps the servers to their nodes' addresses, up to date.
 pub struct Publisher<'a> {
     apis: &'a Apis,
     services: Api<Service>,
-    /// The host name of the trace collector, if it may be the name of a Service.
+    /// The host name of the collector that receives traces. It is set only if it could be the name
+    /// of a Kubernetes Service.
     collector: Option<String>,
 }
 
@@ -60,8 +63,8 @@ impl<'a> Publisher<'a> {
         for pod in pods {
             found.extend(self.locate(pod).await?.map(|place| (pod.name_any(), place)));
         }
-        // Return a collector error only at the end, so that the servers' addresses are published
-        // even if its Service cannot be read.
+        // If the trace collector's Service cannot be read, return that error only at the end. The
+        // servers' addresses must be published in any case.
         let mut collector = self.locate_collector().await;
         if let Ok(location) = &mut collector {
             found.insert(COLLECTOR.to_owned(), std::mem::take(location));
@@ -136,9 +139,11 @@ pub fn text(map: &ConfigMap) -> &str {
     value(map, KEY)
 }
 
-/// Returns the hosts file `before`, updated with the locations in `found`. A server without a
-/// location keeps its old lines until another server takes its node. Most servers come back, and
-/// every change is sent to all nodes.
+/// Returns the hosts file `before`, updated with the locations in `found`.
+///
+/// A server that is missing from `found` keeps its old lines, unless another server now has that
+/// address. Most missing servers come back, and every change to the file has to be sent to all
+/// nodes.
 fn updated(before: &str, found: &BTreeMap<String, Location>) -> String {
     let mut lines: BTreeMap<&str, String> = BTreeMap::new();
     let taken = Vec::from_iter(found.values().flat_map(|location| &location.addresses));

@@ -8,9 +8,9 @@ use k8s_openapi::api::core::v1::Pod;
 use super::snapshot::{Snapshot, Timers};
 use super::{is_ready, node_of, nodes};
 
-/// How long the leader must be unreachable, while servers look ready, before the operator considers
-/// itself cut off. It is longer than Kubernetes needs to detect a dead node, whose pods look ready
-/// until then.
+/// How long the operator must fail to reach the leader, while server pods are ready, before it
+/// considers itself cut off. The pods of a dead node look ready until Kubernetes detects the
+/// failure, so this is longer than that detection takes.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(60);
 
 /// Whether this operator is cut off from the servers' leader.
@@ -27,9 +27,11 @@ pub enum Isolation {
 }
 
 impl Isolation {
-    /// Determines whether the operator is cut off. `has_answer` is true if the leader answered in
-    /// this round. A ready server pod shows that a leader exists, because a server is ready only
-    /// while it reaches one.
+    /// Determines whether the operator is cut off from the servers' leader. `has_answer` is true if
+    /// the leader answered in this round.
+    ///
+    /// A server pod is ready only while it can reach a leader. So if any server pod is ready, a
+    /// leader exists.
     pub fn of(snapshot: &Snapshot, has_answer: bool, timers: &mut Timers) -> Self {
         let works = |pod: &&Pod| {
             let node = snapshot.node(|node| node.metadata.name.as_deref() == node_of(pod));
