@@ -1,6 +1,9 @@
 //! Implements egress claims, which give selected pods a fixed source address for connections that
-//! leave the cluster. The node translates its selected pods' traffic to that address, forwards
-//! replies that belong to other nodes, and may announce the address.
+//! leave the cluster.
+//!
+//! Several nodes share that address, and each uses its own block of source ports. Each node
+//! translates the traffic of its own selected pods. One node announces the address, and forwards
+//! each reply to the node that owns the reply's port.
 
 mod check;
 mod election;
@@ -31,22 +34,25 @@ use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 pub struct EgressIps {
     node: String,
     file: PathBuf,
-    /// The leader's latest egress assignments that have been written to both the kernel and the
-    /// state file.
+    /// The latest egress settings that the servers' leader assigned to this node. They are stored
+    /// here only after they have been written to both the kernel and the state file.
     applied: watch::Sender<NodeEgress>,
     role: watch::Sender<Role>,
     /// The routes for egress addresses. This lock is held for every change to the kernel, so that a
     /// periodic repair cannot undo newer assignments.
     routes: Mutex<EgressRoutes>,
-    /// The time (in ms since boot) of the leader's last response to an egress sync.
+    /// The time (in ms since boot) at which the servers' leader last answered this node's request
+    /// for its egress settings.
     heard_at_ms: AtomicU64,
-    /// True if the kernel has egress rules that the state file lacks. The agent must then sync with
-    /// the leader, even if the cluster no longer has any egress claim.
+    /// True if the kernel has egress rules that are missing from the state file. The agent must
+    /// then ask the servers for its egress settings, even if the cluster no longer has any egress
+    /// claim.
     is_file_lost: AtomicBool,
 }
 
-/// The names of the egress claims whose address this node is able to announce, and of those that it
-/// is announcing now.
+/// This node's role for each egress claim (a fixed source address for selected pods). Lists the
+/// claims whose address the node is able to announce, and the claims whose address it is announcing
+/// now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
     can_announce: BTreeSet<String>,
@@ -54,8 +60,8 @@ pub struct Role {
 }
 
 impl EgressIps {
-    /// Loads the egress assignments that an earlier run saved. If this node is a claim's primary
-    /// announcer, it resumes announcing immediately.
+    /// Loads the egress settings that an earlier run saved. If this node is first in the list of
+    /// nodes that may announce an egress address, it resumes announcing that address immediately.
     pub fn open(state_dir: &Path, node: &str) -> Self {
         let file = state_dir.join("egress");
         let records = journal::read(&fs::read(&file).unwrap_or_default()).records;
@@ -86,9 +92,12 @@ impl EgressIps {
         self.applied.subscribe()
     }
 
-    /// Returns the applied egress assignments, after waiting for any that are being applied. A
-    /// report to a restored cluster must include even a port block that the old cluster assigned in
-    /// its very last response.
+    /// Waits for any update of the egress settings that is in progress, and then returns the
+    /// applied settings.
+    ///
+    /// The agent reports them to a cluster that was restored from a backup. That report must
+    /// include every block of ports that this node uses, even one from the old cluster's very last
+    /// response.
     pub async fn settled(&'static self) -> NodeEgress {
         drop(spawn_blocking(|| drop(self.routes.lock())).await);
         self.applied.borrow().clone()
@@ -107,9 +116,11 @@ impl EgressIps {
             .collect()
     }
 
-    /// Returns the egress addresses to announce now, each with its handover number, which is higher
-    /// for a later announcer. An address is dropped as soon as the leader no longer lists this
-    /// node, without waiting for the next election round.
+    /// Returns the egress addresses that this node should announce now. Each maps to its handover
+    /// number, which tells routers to prefer the node that was chosen last.
+    ///
+    /// An address is left out as soon as the servers remove this node from its list of announcers.
+    /// We do not wait for the next election round.
     pub fn announced(&self) -> BTreeMap<IpAddr, u32> {
         let announcing = self.role.borrow().announcing.clone();
         let mut all = BTreeMap::new();
@@ -169,8 +180,9 @@ fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
         end_outdated_connections(&nat, &egress.addresses())?;
     }
     if !is_written {
-        // The old NAT table is still in place, and may use a port block that the leader has
-        // revoked. Report revision 0, so that no revocation is confirmed.
+        // The old NAT table is still in place, and may use a block of ports that the leader has
+        // revoked. Report revision 0, so that the leader does not conclude that we have stopped
+        // using that block.
         orders.revision = 0;
     }
     egress.save(&orders).map_err(|source| Error::System {
@@ -208,8 +220,9 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         let mut routes = egress.routes.lock();
         let claims = egress.claims();
         round.interval = (!claims.is_empty()).then_some(USUAL_INTERVAL);
-        // Do not repair before the overlay has computed its routes to other nodes. Until then, the
-        // kernel's existing routes are more accurate than ours.
+        // Do not repair anything until the overlay has computed its routes to other nodes. Until
+        // then, the routes that are already in the kernel are more accurate than any we could
+        // compute.
         let is_planned = !parts.cluster.overlay_subnets().is_empty();
         if claims.is_empty() || !is_planned || matches!(round.cause, Cause::Signal) {
             return Ok(());

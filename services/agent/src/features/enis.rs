@@ -1,6 +1,6 @@
-//! Removes the addresses and routes that a DHCP client puts on one of Berth's ENIs, as soon as they
-//! appear. If that waited for the next periodic repair, the node would open connections from the
-//! leased address in the meantime.
+//! Removes the addresses and routes that a DHCP client puts on one of Berth's cloud network
+//! interfaces (ENIs), as soon as they appear. Waiting for the next periodic repair would be too
+//! slow: in the meantime, the node would open connections from the DHCP address.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +13,11 @@ use crate::runner::{Cause, Reconciler};
 /// because another plugin creates new veths for all its pods.
 const UNKNOWN_LINKS_MAX: usize = 1_024;
 
-/// Creates the reconciler that clears Berth's ENIs. It starts only once the node is in an ENI node
-/// pool. It runs only on changes, because the periodic repair of the pods' interfaces clears the
-/// ENIs too.
+/// Creates the reconciler that removes other programs' addresses and routes from Berth's cloud
+/// network interfaces (ENIs). It starts only once the node is in a node pool that uses ENIs.
+///
+/// It runs only when something changes. It needs no timer, because the periodic repair of the pods'
+/// interfaces does the same work.
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let enis = &parts.links.enis;
     let mut unknown = BTreeSet::new();
@@ -37,8 +39,8 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     ]
 }
 
-/// Returns true if one of the changed interfaces is one of Berth's ENIs. The others are added to
-/// `unknown`, and a new one triggers a session renewal.
+/// Returns true if any of the changed interfaces is one of Berth's ENIs. The MACs of the other
+/// interfaces are added to `unknown`. If such a MAC is new, this triggers a session renewal.
 fn has_eni(parts: &Parts, changed: &BTreeSet<Mac>, unknown: &mut BTreeSet<Mac>) -> bool {
     let known = parts.links.enis.borrow().clone().unwrap_or_default();
     if unknown.len() > UNKNOWN_LINKS_MAX {
@@ -47,8 +49,9 @@ fn has_eni(parts: &Parts, changed: &BTreeSet<Mac>, unknown: &mut BTreeSet<Mac>) 
     let unknown_before = unknown.len();
     unknown.extend(changed - &known);
     if unknown.len() > unknown_before {
-        // Renew now, because the response shows whether the new interface is one of Berth's ENIs.
-        // If it gets a DHCP lease first, its routes may cut the node off from the servers.
+        // Renew the session now, because the response tells us whether the new interface is one of
+        // Berth's ENIs. We must know that before DHCP configures the interface, because its routes
+        // could cut the node off from the servers.
         parts.session.renew_soon();
     }
     !changed.is_disjoint(&known)

@@ -36,9 +36,9 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     all
 }
 
-/// Creates the reconciler that adapts the fast path as soon as a link gets a new qdisc, filter or
-/// setting, and reports whatever limits the fast path. It checks only changed links, because the
-/// periodic repair checks all of them.
+/// Creates the reconciler that adapts the eBPF fast path as soon as a link gets a new qdisc, filter
+/// or setting. It also reports anything that limits the fast path. It checks only the links that
+/// changed, because the periodic repair checks all links.
 fn follow_links(parts: &'static Parts) -> Reconciler {
     let links = parts.links;
     let reconciler = Reconciler::new("adapt DataPath V2 to the node's interfaces", |round| {
@@ -98,8 +98,8 @@ fn track(links: &'static Links, bpf_dir: &'static Path) -> Reconciler {
     let mut tracker = Tracker::new(bpf_dir);
     let task = "tell conntrack of fast connections, which needs the module nf_conntrack_netlink and room below nf_conntrack_max";
     let reconciler = Reconciler::new(task, move |_| {
-        // Hold the node's lock, so that moving a connection to the fast path cannot undo a
-        // concurrent change of its pod's path.
+        // Hold the node's lock while moving connections to the fast path. Another thread may be
+        // changing how a pod's packets are forwarded, and we must not undo that change.
         let served = links.read(|_| serve_handovers(bpf_dir));
         tracker.track().and(served)
     });

@@ -38,8 +38,9 @@ use store::Store;
 
 /// How long a DEL, or the agent's shutdown, waits for the last flows to be read.
 const READ_WITHIN: Duration = Duration::from_secs(1);
-/// The longest pause between two readings of the flow counters. Expensive readings are spaced
-/// further apart, but must happen before the kernel's entries expire.
+/// The longest pause between two readings of the kernel's flow counters. If a reading is expensive,
+/// we pause longer before the next one. This limit ensures that the counters are read before they
+/// expire.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The maximum number of NetworkPolicy denials that are buffered in memory, in case writes to the
 /// disk hang.
@@ -50,12 +51,12 @@ const UNSAVED_DENIALS_MAX: usize = 32_768;
 pub struct Flows {
     folder: PathBuf,
     size_bytes: u64,
-    /// Prevents a search and a merge from running at the same time, because a merge deletes files
-    /// that the search may have listed.
+    /// Prevents a search of the flow records from running while old files are being merged. A merge
+    /// deletes files that the search may be about to read.
     files: Mutex<()>,
     offset: Mutex<ClockOffset>,
-    /// The flow records on disk. The lock is held from reading the counters until they are
-    /// appended, so that the windows stay in order.
+    /// The flow records on disk. This lock is held from reading the kernel's counters until they
+    /// have been appended. That keeps the records in chronological order.
     store: Mutex<Store>,
     recorder: Mutex<FlowRecorder>,
     denials: Mutex<UnsavedDenials>,
@@ -68,8 +69,9 @@ struct UnsavedDenials {
     /// The time at which denials were last read from the kernel. `None` if they never were, or if
     /// NetworkPolicies are off.
     read_at: Option<Instant>,
-    /// True if too much time passed between two readings of the denials. Some may then be lost, or
-    /// be stored in a window too late for a search to find them.
+    /// True if too much time passed between two readings of the connections that NetworkPolicies
+    /// denied. Some denials may then be lost, or be stored so late that a search for their time
+    /// misses them.
     is_late: bool,
 }
 
@@ -108,7 +110,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
             });
             round.problems = Vec::from_iter(problem);
             // Double the usual pause, so that reading flows uses half the usual share of CPU time.
-            // The fast path already polls the same connections.
+            // This makes up for the eBPF fast path, which also polls the same connections.
             let pause = 2 * (pace.pause() + flows.recorder.lock().pause());
             round.interval = Some(USUAL_INTERVAL.max(pause));
         }
@@ -166,8 +168,8 @@ impl Flows {
         }
     }
 
-    /// Buffers the connections that NetworkPolicies have denied, until the next window of flows is
-    /// written.
+    /// Buffers the connections that NetworkPolicies have denied, until the next batch of flow
+    /// records is written to disk.
     pub fn add_denials(&self, denials: &Denials) {
         let stage = if denials.is_audited {
             FlowStage::Audited
@@ -256,8 +258,9 @@ impl Flows {
     /// message explains what was lost and what to do.
     fn record(&self) -> Result<(), String> {
         let mut store = self.store.lock();
-        // Take the window's end time before reading the counters, so that no connection has an
-        // earlier timestamp than the window that contains it.
+        // Take the end time of this window (batch of records) before reading the counters. Any
+        // connection that we miss now is then newer than that time, and so belongs to the next
+        // window.
         let until = Instant::now();
         let until_wall_ms = wall_ms();
         let clock_offset_ms = self.offset.lock().end_window(until_wall_ms, boot_time_ms());

@@ -1,5 +1,8 @@
-//! Detects problems that stop this node's pods from using their egress claim: too few source ports,
-//! a network that drops the claim's address, or a pod interface created by another plugin.
+//! Detects problems that stop this node's pods from using their egress claim (their fixed source
+//! address):
+//! - the node has too few source ports,
+//! - the network drops packets from the claim's address, or
+//! - another plugin created the pod's interface.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
@@ -14,8 +17,8 @@ use tracing::debug;
 use crate::features::{Parts, ping};
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 
-/// The number of consecutive rounds in which a fault must be seen before it is reported. This is
-/// longer than a failover or an ADD takes.
+/// The number of consecutive rounds in which a fault must be seen before it is reported. That many
+/// rounds outlast a failover or an ADD, which can both look like a fault for a moment.
 const ROUNDS_MIN: u32 = 3;
 /// An egress address that showed no fault is tested by ping again only after this many rounds.
 const PING_EVERY_ROUNDS: u32 = 12;
@@ -26,8 +29,9 @@ struct Ping {
     claim: String,
     address: IpAddr,
     hop: Hop,
-    /// The ICMP identifier. It is the first port of this node's port block, so that the reply is
-    /// forwarded to this node.
+    /// The ping's ICMP identifier. Replies to an egress address are forwarded to the node that owns
+    /// their port, and the identifier counts as a port. So we use the first port of this node's
+    /// block.
     identifier: u16,
 }
 
@@ -127,8 +131,9 @@ impl Check {
                     continue;
                 };
                 let identifier = *ports.start();
-                // Send the control ping from the node's own address last, so that a rate limit that
-                // drops the first ping drops it too.
+                // Send the control ping, which comes from the node's own address, last. If a rate
+                // limit drops the first ping, it then drops the control ping too, and we report no
+                // fault.
                 for source in [address, hop.own] {
                     if let Err(reason) =
                         ping::send(&tracked_request(source, hop.router, identifier), &hop, 1)

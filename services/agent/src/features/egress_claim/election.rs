@@ -1,6 +1,9 @@
-//! Decides whether this node announces an egress claim's address. A backup announcer takes over
-//! when the announcers ranked before it stop answering probes. This needs no server and no fencing,
-//! because two simultaneous announcers are harmless.
+//! Decides whether this node announces an egress address (a fixed source address for selected
+//! pods).
+//!
+//! Each such address has a ranked list of nodes that may announce it. A backup node takes over when
+//! all nodes ranked before it stop answering probes. This needs no server and no mutual exclusion,
+//! because it is harmless if two nodes announce the address at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -15,13 +18,17 @@ use crate::features::{Parts, peers};
 use crate::pods::record;
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 
-/// How often to probe the announcers ranked before this node. Three missed probes add 1.8 s, so the
-/// failover finishes before TCP's retransmission at 3 s. The next one would come only at 6 s.
+/// How often a backup node probes the nodes that are ranked before it as announcers of an egress
+/// address.
+///
+/// Three missed probes take another 1.8 s, so a failover finishes within 3 s. That is in time for
+/// TCP's retransmission at 3 s. A slower failover would have to wait for the next one, at 6 s.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 /// The number of consecutive missed probes after which a node counts as down.
 const MISSES: usize = 3;
-/// How long a backup keeps announcing after the preferred announcer answers probes again. A node
-/// that has just come back answers probes before its BGP sessions are up.
+/// How long a backup node keeps announcing an egress address after the preferred node answers
+/// probes again. The overlap is needed because a node that has just come back answers probes before
+/// its BGP sessions are up.
 const STANDS_IN_FOR_MS: u64 = 60_000;
 /// How long an announcer's link or BGP session may be down before the node reports that it can no
 /// longer announce the address.
@@ -37,13 +44,13 @@ const WITNESSES_MAX: usize = 8;
 struct Election {
     /// The announcers ranked before this node that are not answering probes.
     silent: BTreeSet<String>,
-    /// Maps each egress claim to the last time at which this node had to announce it, because no
-    /// higher-ranked announcer was answering.
+    /// For each egress claim, the last time at which this node had to announce the claim's address
+    /// because no higher-ranked node was answering.
     needed_at_ms: BTreeMap<String, u64>,
 }
 
-/// Creates the reconciler that determines which egress claims this node is able to announce. The
-/// leader chooses the announcers among such nodes.
+/// Creates the reconciler that determines which egress addresses this node is able to announce. The
+/// servers' leader uses the result when it chooses the nodes that announce each address.
 pub fn ability(parts: &'static Parts) -> Reconciler {
     let egress = parts.egress_ips;
     let started_ms = boot_time_ms();
@@ -112,9 +119,11 @@ pub fn reconciler(parts: &'static Parts) -> Reconciler {
 }
 
 impl Election {
-    /// Probes the given nodes up to three times, and stores those that never answer. Stops after
-    /// one try if only nodes that were already down remain, so that they do not delay detecting the
-    /// next failure. Blocks the thread.
+    /// Probes the given nodes up to three times, and stores the nodes that never answer in
+    /// `self.silent`.
+    ///
+    /// Stops retrying once all remaining nodes are ones that were already known to be down.
+    /// Retrying those would only delay detecting the next failure. Blocks the thread.
     fn probe(&mut self, cluster: &Cluster, mut silent: BTreeSet<String>) {
         for miss in 0..MISSES {
             if silent.is_empty() || miss > 0 && silent.is_subset(&self.silent) {
@@ -145,9 +154,11 @@ impl Election {
     }
 }
 
-/// Returns true if no other node answers probes, in which case this node could not forward replies
-/// to them. Always false with only one other node, because being cut off then looks the same as
-/// that node being down. Blocks the thread.
+/// Returns true if this node seems to be cut off from the network, because no other node answers
+/// its probes. It could then not forward reply packets to the other nodes.
+///
+/// Always false if there is only one other node, because that node may simply be down. Blocks the
+/// thread.
 fn is_cut_off(cluster: &Cluster, silent: &BTreeSet<String>) -> bool {
     let others = {
         let state = &cluster.mirror().state;

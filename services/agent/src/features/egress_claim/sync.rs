@@ -91,15 +91,18 @@ pub async fn run(parts: &'static Parts, client: Client) {
     }
 }
 
-/// Returns the session epoch 0 if the node still has egress assignments. Such a node keeps syncing
-/// without a session, to find out whether it was removed from the cluster.
+/// Returns 0, which stands for "no session", if the node still has egress settings. Such a node
+/// must keep asking the servers even without a session, to find out whether it was removed from the
+/// cluster.
 fn has_lost_session(applied: &NodeEgress) -> Option<u64> {
     (!applied.claims.is_empty()).then_some(0)
 }
 
-/// Removes all port blocks and announcer roles, which the ledger has freed because this node was
-/// removed. The pods stay selected, so their outgoing traffic is blocked instead of leaving with
-/// another address.
+/// Returns the egress settings for a node that was removed from the cluster. The servers have freed
+/// its blocks of ports and its role as an announcer, so both are dropped.
+///
+/// The list of selected pods is kept. Their outgoing traffic is then blocked, instead of leaving
+/// with a wrong source address.
 fn without_grants(mut orders: NodeEgress) -> NodeEgress {
     for claim in &mut orders.claims {
         claim.blocks.clear();
@@ -108,8 +111,8 @@ fn without_grants(mut orders: NodeEgress) -> NodeEgress {
     orders
 }
 
-/// Applies the leader's egress assignments. Once this returns, the node's next report can confirm
-/// them.
+/// Applies the egress settings that the leader sent. After this returns, the node's next request
+/// can tell the leader that they are in effect.
 async fn follow(
     parts: &'static Parts,
     applied: &NodeEgress,
@@ -125,8 +128,9 @@ async fn follow(
     }
     let mut claims = orders.claims.iter();
     if claims.any(|new| applied.claims.iter().all(|known| known.claim != new.claim)) {
-        // There is a new claim, so renew the session now. The renewal's response lists the
-        // namespaces whose pods must not start while the leader is unreachable.
+        // There is a new egress claim, so renew the session now. The response lists the namespaces
+        // whose pods the agent must not start by itself while the leader is unreachable. The new
+        // claim may have changed that list.
         parts.session.renew_soon();
     }
     let former = egress.addresses();

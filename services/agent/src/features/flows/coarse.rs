@@ -1,5 +1,5 @@
-//! Merges consecutive windows of flow records into a longer window with fewer records. This module
-//! does no I/O.
+//! Compacts old flow records. Records are stored in windows, each covering a period of time. This
+//! module merges consecutive windows into a longer one with fewer records, and does no I/O.
 
 use std::collections::HashMap;
 use std::iter::Peekable;
@@ -9,14 +9,16 @@ use prost::bytes::Bytes;
 
 use super::sum::{GRID_MS, Sum, add_gap, gaps_of, slack_ms};
 
-/// The highest merge level. A new window has level 0, and each merge raises it by one. At this
-/// level, the timing of flows within a window is no longer kept.
+/// The highest merge level of a window of flow records. A new window has level 0, and each merge
+/// raises its level by one. At the highest level, the exact times of the flows within a window are
+/// lost.
 pub const LAST_LEVEL: u8 = 3;
-/// Records are not merged across a pause of this length in an address's traffic. The address may
-/// have been given to another pod in between, because by default it can be reused after 30 s.
+/// If an address has no traffic for this long, its flow records from before and after the pause are
+/// not merged. They may belong to different pods, because by default an address can be reused after
+/// 30 s.
 const SILENCE_MS: u64 = 20_000;
-/// The tolerance for treating two records as adjacent. Consecutive records of an open connection
-/// are adjacent except for rounding.
+/// The largest gap between two flow records that still counts as no gap. The records of a
+/// connection that stays open follow each other directly, but their times are rounded.
 const ROUNDING_MS: u64 = 100;
 /// Once a merged window has this many records, no more windows are added to it. This limits the
 /// memory that a merge uses.
@@ -25,8 +27,9 @@ const RECORDS_MAX: usize = 20_000;
 #[derive(Default)]
 struct Merger {
     level: u8,
-    /// The time up to which flows have been exported. Records from both sides of it are never
-    /// merged, because some connections would then be exported twice or not at all.
+    /// The time up to which flows have been exported. A record from before this time is never
+    /// merged with one from after it. Otherwise some connections would be exported twice, or not at
+    /// all.
     exported_ms: u64,
     sums: Vec<Sum>,
     /// Maps each flow's key to the index of its latest entry in `sums`.
@@ -84,9 +87,10 @@ pub fn merge_next(
 }
 
 impl Merger {
-    /// Adds a record, merging it with the flow's previous one where possible. Records are never
-    /// merged across a multiple of `length_ms`, so a query that ends on such a boundary gives the
-    /// same counts before and after the merge.
+    /// Adds a record, and merges it with the previous record of the same flow where possible.
+    ///
+    /// Time is divided into slots of `length_ms`, and records in different slots are never merged.
+    /// So a query that ends on a slot boundary gives the same counts before and after the merge.
     fn add(&mut self, new: Sum, length_ms: u64) {
         let record = &new.record;
         let source_since_ms = self.note(&record.source, &new);
@@ -104,9 +108,9 @@ impl Merger {
             if record.seen_as.is_empty() {
                 return old.lingers_until_ms() >= present_since_ms;
             }
-            // Keep masqueraded connections separate, because only their exact time distinguishes
-            // them from those of other pods behind the same address. Merge only the continuation of
-            // an open connection.
+            // Keep masqueraded connections separate. Several pods share the masqueraded address, so
+            // only the exact time tells which pod made a connection. Merge a record only if it just
+            // continues a connection that was already open.
             record.calls == 0 && new.first_wall_ms <= old.lingers_until_ms() + ROUNDING_MS
         };
         match self.sums.get_mut(*place) {

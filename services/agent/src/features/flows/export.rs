@@ -1,5 +1,6 @@
-//! Exports the node's flows to stdout as JSON lines, one period after another. The leader adds the
-//! pods' names, as it does for `berthctl flows --node`.
+//! Exports the node's flows (recorded connections) to stdout as JSON lines, one period of time
+//! after another. The agent requests each period from the servers' leader, which adds the pods'
+//! names, as it does for `berthctl flows --node`.
 
 pub(super) mod spool;
 
@@ -27,10 +28,11 @@ const INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// How far in the past an exported period must end, so that its NetworkPolicy denials have already
 /// been read.
 const DELAY_MS: u64 = 7_000;
-/// A period whose listing is too large is halved, but only while it is longer than this. A shorter
-/// period lies within one window of records, so halving it would not shrink the listing.
+/// If a period has too many flows for one response, the export halves the period, but only while it
+/// is longer than this. Flows are recorded in batches of about this length, so a shorter period
+/// would not have fewer flows.
 const PERIOD_MIN_MS: u64 = 5_000;
-/// The timeout for the leader's listing of one period.
+/// The timeout for requesting one period's flows from the servers' leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 /// How long the final export may take at shutdown. The Helm chart gives the agent only 10 s in
 /// total to stop.
@@ -107,8 +109,8 @@ impl Exporter {
             }
         }
         loop {
-            // Pause before each attempt. This also lets the leader's clock pass the end of the last
-            // window, in case it is slightly behind ours.
+            // Pause before each attempt. The leader's clock may be slightly behind ours, and the
+            // pause lets it pass the time of our last records.
             sleep(STOP_PAUSE).await;
             if self.export(wall_ms()).await.is_ok() {
                 return;
@@ -165,8 +167,9 @@ impl Exporter {
             .ok_or_else(|| "the leader's answer is empty".into())
     }
 
-    /// Prints the listing, and returns the new export position. Without a listing, prints any lines
-    /// left over from the previous one. A blocked stdout stalls only this task.
+    /// Prints the flows in `listing`, and returns the time up to which flows have now been
+    /// exported. If `listing` is `None`, prints any lines left over from the previous call. A
+    /// blocked stdout stalls only the export task.
     async fn write(&self, listing: Option<ListFlowsResponse>) -> Result<u64, String> {
         let spool = self.spool.clone();
         let session = self.session;
@@ -201,7 +204,8 @@ fn lines(node: &str, listing: &ListFlowsResponse) -> impl Iterator<Item = Value>
 }
 
 /// Returns true if another node also exports this flow. A connection to a pod on another node is
-/// counted there, because that node knows whether it was allowed.
+/// exported by both nodes. The destination's copy is the one that counts, because only that node
+/// knows whether the connection was allowed in.
 fn is_duplicate(flow: &Flow, node: &str) -> bool {
     let destination = flow.destination.as_ref();
     flow.verdict != "denied"

@@ -2,9 +2,12 @@
 
 #[derive(Default)]
 pub struct ClockOffset {
-    /// The last two estimates of when this node booted, by the leader's clock. Relative to the boot
-    /// time, a jump of the node's wall clock is visible immediately, even without a leader. The
-    /// later estimate is used, because a delayed message gives one that is too early.
+    /// The last two estimates of when this node booted, according to the leader's wall clock. With
+    /// the boot time, we can detect a jump of the node's own wall clock immediately, even without a
+    /// leader.
+    ///
+    /// The larger estimate is used, because a delayed message makes the boot seem earlier than it
+    /// was.
     pub booted_wall_ms: [Option<u64>; 2],
     /// The clock offset in ms at the end of the previous window of flow records.
     pub last_ms: i64,

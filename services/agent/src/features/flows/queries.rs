@@ -67,9 +67,11 @@ pub async fn serve(
     }
 }
 
-/// Receives queries and queues them for answering, until the stream ends. Each one is read
-/// immediately, because it carries the leader's current time, which a delay would make inaccurate.
-/// Returns the reason why the stream ended.
+/// Receives queries and queues them for answering, until the stream ends. Returns the reason why it
+/// ended.
+///
+/// Each query carries the leader's current time, which we use to measure our clock's offset. So we
+/// read each query immediately, even if earlier ones are still being answered.
 async fn receive_all(
     flows: &Flows,
     mut queries: Streaming<FlowQuery>,

@@ -12,8 +12,9 @@ use berth_proto::v1::{
 
 use super::sum::{Sum, add_gap, gap, gaps_of, slack_ms};
 
-/// How much older a record can be than the window that contains it. This happens because
-/// NetworkPolicy denials are read on a different schedule from other flows.
+/// How much older a flow record can be than the window (batch of records) in which it is stored.
+/// Records can be late because NetworkPolicy denials are read on a different schedule from other
+/// flows.
 pub const LATE_MS: u64 = 5_000;
 
 pub struct Search<'a> {
@@ -21,15 +22,16 @@ pub struct Search<'a> {
     selectors: Vec<Selector<'a>>,
     /// Maps each address to the sorted times at which it was assigned to a pod or released.
     changes: HashMap<&'a [u8], Vec<u64>>,
-    /// The start of the time range whose windows may contain a matching record.
+    /// The start of the time range to search. Only records stored between this time and
+    /// `until_wall_ms` can match the query.
     pub from_wall_ms: u64,
     pub until_wall_ms: u64,
     /// The time up to which the query needs records: the end of its last period, or now if that is
     /// earlier.
     pub needed_until_ms: u64,
-    /// The maximum clock error by which a record's time range is widened. It is non-zero only when
-    /// searching for the pods behind a source address, so that a slightly wrong clock does not
-    /// exclude the right pod.
+    /// The most by which a record's time range is widened, to allow for an inaccurate clock. This
+    /// is non-zero only when we search for the pods behind a masqueraded address. A slightly wrong
+    /// clock must not exclude the right pod there.
     pub slack_max_ms: u64,
     sums: HashMap<Vec<u8>, Sum>,
     /// The periods for which records are missing or incomplete, newest first.
@@ -39,8 +41,8 @@ pub struct Search<'a> {
 struct Selector<'a> {
     place: u32,
     wanted: &'a FlowSelector,
-    /// The address ranges, sorted and disjoint, that one end of a flow must be in. Empty means any
-    /// address.
+    /// A flow matches only if its source or destination is in one of these address ranges. They are
+    /// sorted and disjoint. An empty list matches any address.
     ends: Vec<AddressRange>,
 }
 
@@ -147,8 +149,8 @@ impl<'a> Search<'a> {
                     .calls_before(wanted.until_wall_ms.saturating_add(1))
                     .saturating_sub(new.calls_before(wanted.from_wall_ms));
                 let mut key = self.key(&new, selector.place);
-                // Aggregate records of connections that merely stayed open separately, so that they
-                // do not stretch the time range of the new connections.
+                // Some records only show that a connection was still open. Add those up separately,
+                // so that they do not extend the time range reported for new connections.
                 key.push((new.record.calls == 0 && new.record.open > 0).into());
                 if let Some(sum) = self.sums.get_mut(&key) {
                     sum.add(&new, calls);
@@ -172,9 +174,11 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns the key under which a record is aggregated. It includes how often each address had
-    /// been reassigned by the record's start and end, so that flows of different pods with the same
-    /// address stay separate.
+    /// Returns the key under which a record is added up with others.
+    ///
+    /// An address may have belonged to several pods over time, and their flows must stay separate.
+    /// So the key includes how many times each address had changed its owner, both at the record's
+    /// start and at its end.
     fn key(&self, sum: &Sum, selector: u32) -> Vec<u8> {
         let mut key = sum.key(&selector.to_le_bytes());
         if self.changes.is_empty() {

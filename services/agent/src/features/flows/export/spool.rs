@@ -1,8 +1,11 @@
-//! The file that tracks the progress of the flow export. It holds the end time of the last period,
-//! the offset of the first line not yet printed, and that period's lines.
+//! The file that tracks the progress of the flow export, which prints flows one period of time
+//! after another. The file holds:
+//! - the end time of the latest period,
+//! - the offset of the first line that has not been printed yet,
+//! - that period's lines.
 //!
 //! A period's lines and its end time are saved atomically. So a restart loses no line, and repeats
-//! at most the one that was being printed.
+//! at most the line that was being printed.
 
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -10,7 +13,8 @@ use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Seek, SeekFr
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// The position in the file of the offset of the first unprinted line.
+/// The byte position of the header's second field, which holds the offset of the first line that
+/// has not been printed yet.
 const OFFSET_AT: u64 = 8;
 /// The size of the file's header, which holds the period's end time and the offset as two `u64`
 /// values.
