@@ -17,7 +17,8 @@ const PROBLEMS_MAX: usize = 20;
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let health = Reconciler::new("report the node's problems", |round| {
         publish(parts);
-        // Problems found here are published by the next round, which a change to them triggers.
+        // The problems that we find here are published in the next round. That round starts at once
+        // if they have changed.
         round.problems = Vec::from_iter(
             Resource::ALL
                 .into_iter()

@@ -33,8 +33,9 @@ pub(super) fn problems(cluster: &Cluster) -> Vec<Problem> {
         .error
         .clone()
         .map(|error| Problem::new(Reason::OverlayFailed, error));
-    // With direct routes, a missing VXLAN device is not a problem in itself. It matters only for
-    // nodes on another link, and those are reported separately.
+    // If the overlay uses direct routes, it needs the VXLAN device only to reach nodes on another
+    // link. Any such unreachable node is reported separately, so do not report the missing device
+    // here.
     let needs_device = cluster
         .settings
         .overlay

@@ -105,8 +105,9 @@ pub fn answers(cluster: &Cluster, names: &BTreeSet<String>) -> HashMap<String, b
     let mut answers = HashMap::new();
     for (node, answer) in probes::senders(&targets) {
         let peer = &peers[&node];
-        // Count a broadcast probe only if the answer came from the node's own MAC. A router with
-        // proxy ARP, or a host that now has the address, could also answer.
+        // For a broadcast probe, accept the answer only if it came from the probed node's MAC. It
+        // could also come from a router with proxy ARP, or from another host that now has the
+        // address.
         let is_its_own = |mac: Mac| {
             targets[&node].mac.is_some() || peer.macs.is_empty() || peer.macs.contains(&mac)
         };
@@ -137,8 +138,8 @@ fn probe(parts: &Parts, probes: &mut Probes, uplink: &Uplink, report: &mut Repor
         };
         Facts::new(&cluster.mirror().state, settings, uplink, (paths, subnets))
     };
-    // Limit the probe's size to what the path supports. During a migration to the overlay, older
-    // routed pods have a larger MTU than the tunnel.
+    // Limit the probe's size to what the path supports. During a migration to the overlay, pods
+    // created before it still have an MTU that is too large for the tunnel.
     let largest = if settings.overlay.is_some() {
         uplink.overlay_mtu(ranges.subnets().any(|subnet| subnet.addr().is_ipv6()))
     } else {

@@ -29,17 +29,23 @@ use crate::pods::Pods;
 use lookup::Lookup;
 pub(super) use upkeep::reconcilers;
 
-/// The maximum size of the list of allowed peers that the node sends when it opens the policy
-/// stream. The servers accept requests of up to 512 KiB, which is enough for 150,000 peers with two
+/// When the node opens its stream of policy updates, it lists the pods that its rules currently
+/// allow as peers. This is the maximum size of that list.
+///
+/// The servers accept requests of up to 512 KiB. That is enough for 150,000 peers with two
 /// addresses each.
 const HELD_BYTES_MAX: usize = 500 << 10;
-/// How often the policy state is saved if only its revision has changed. If the agent restarted
-/// with an old revision, peers whose addresses were allocated again since then would lose their
-/// access.
+/// How often the policy state is saved if only its revision has changed.
+///
+/// The saved revision must not get too old. After a restart, any allowed peer whose address was
+/// allocated after that revision would lose its access.
 const SAVE_EVERY_MS: u64 = 10_000;
-/// An undecodable record that makes older agents reject the policy file. An agent that does not
-/// support shared rules would otherwise block the pods that use them. Without a readable file, it
-/// keeps the kernel's rules.
+/// An invalid record that we put first in the policy file, so that older agents cannot read the
+/// file.
+///
+/// It is written if the file has rules that several pods share. An older agent does not understand
+/// those, and would block the pods that use them. If it cannot read the file, it leaves the
+/// kernel's rules as they are.
 const NOT_FOR_OLDER_AGENTS: &[u8] = &[0];
 
 pub struct Policy {
@@ -60,8 +66,8 @@ pub struct Policy {
     /// True if the policy stream is open and has delivered its snapshot. Otherwise the state may be
     /// very old.
     is_current: AtomicBool,
-    /// True if an ADD timed out waiting for its pod's rules, and the policy stream has not
-    /// delivered any pod's rules since.
+    /// True if the servers' policy updates seem to be delayed. It is set when an ADD times out
+    /// waiting for its pod's rules, and cleared when the rules for any pod arrive.
     is_late: AtomicBool,
     /// True while a flow query is waiting for the NetworkPolicy denials to be read from the kernel.
     are_denials_wanted: watch::Sender<bool>,
@@ -113,8 +119,9 @@ impl Policy {
         self.applied.borrow().as_ref().is_some_and(holds)
     }
 
-    /// Builds the request that opens the policy stream. It lists the peers that the node's rules
-    /// currently allow, so that the leader can revoke some.
+    /// Builds the request that opens the stream of policy updates. It lists the peer pods that the
+    /// node's rules currently allow. The leader can then tell the node which of them must no longer
+    /// be allowed.
     fn watch_request(&self, node: &str) -> WatchPoliciesRequest {
         let held = self.applied.borrow().as_ref().map(NodeState::held);
         WatchPoliciesRequest {
@@ -263,8 +270,9 @@ fn read_update(file: &Path) -> Option<PolicyUpdate> {
     PolicyUpdate::decode(&records.last()?[..]).ok()
 }
 
-/// Atomically replaces a policy file, without syncing it. If the machine crashes, its pods are gone
-/// anyway, and a damaged file only makes new pods start with their traffic blocked.
+/// Atomically replaces a policy file, without syncing it to disk. A sync is not needed: if the
+/// machine crashes, its pods are gone anyway. At worst the file is then damaged, and new pods start
+/// with their traffic blocked.
 fn save(file: &Path, update: &PolicyUpdate) -> io::Result<()> {
     let fresh = file.with_extension("new");
     let mut bytes = Vec::new();

@@ -11,14 +11,15 @@ use berth_proto::v1::{Displacement, Preflight};
 use super::{Parts, overlay, peers};
 use crate::runner::{Cause, Reconciler};
 
-/// How long the installer may be kept waiting before that is reported as a problem. Agents that
-/// start together have found each other by then.
+/// How long the installer may wait for this node's checks to pass before the wait is reported as a
+/// problem. Agents that start at the same time need less than this to find each other.
 const SETTLES_WITHIN: Duration = Duration::from_secs(10);
-/// How long the first agent waits for a second one to probe, while other nodes may still be pulling
-/// the image. The wait is limited because those nodes may never get an agent.
+/// How long the cluster's first agent waits for a second agent, so that it can test the network
+/// between two nodes. The other nodes may still be pulling the image. The wait is limited, because
+/// they may never get an agent.
 const FIRST_PEER_WITHIN: Duration = Duration::from_secs(120);
-/// The installer counts as no longer waiting if it has not asked for this long. While it waits, it
-/// asks far more often.
+/// If the installer has not asked for the node's status for this long, we assume that it has
+/// stopped waiting. A waiting installer asks far more often.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(15);
 
 /// Records since when and why the installer has been waiting to replace the node's network plugin.

@@ -1,13 +1,14 @@
-//! Keeps `rp_filter` in loose mode on the interfaces of another plugin's pod network, even when
-//! that plugin recreates them.
+//! Keeps `rp_filter` in loose mode on the interfaces of another network plugin that runs beside
+//! Berth. The setting is applied again whenever that plugin recreates an interface.
 
 use berth_datapath::{ReversePathFilters, Topic};
 
 use super::Parts;
 use crate::runner::Reconciler;
 
-/// Runs a first round at startup, which saves the uplink's `rp_filter` value before the overlay
-/// loosens it. A failure is ignored here, because the reconciler retries and reports it.
+/// Runs the `rp_filter` check once at startup. This saves the uplink's original `rp_filter` value,
+/// before the overlay sets it to loose mode. A failure is ignored here, because the periodic check
+/// retries and reports it.
 pub fn begin(parts: &Parts) {
     drop(open(parts).reconcile(parts.host, &parts.cluster.settings));
 }

@@ -1,6 +1,6 @@
-//! Load-balances Kubernetes Services on a node with DataPath V2. It passes the servers' stream of
-//! Services and the node's pods to the eBPF programs, which replace Service addresses with backends
-//! at the socket.
+//! Load-balances Kubernetes Services on a node that uses the eBPF data path (DataPath V2). Its eBPF
+//! programs replace a Service's address with a backend's address at the socket. This module keeps
+//! them supplied with the current Services and the node's pods.
 
 mod reconcilers;
 pub mod stream;
@@ -29,8 +29,10 @@ pub struct Services {
 }
 
 impl Services {
-    /// Attaches the eBPF programs for Services. Until the servers send a snapshot, the entries of
-    /// an earlier run are used only for clients that cannot fall back to kube-proxy.
+    /// Attaches the eBPF programs for Services.
+    ///
+    /// Their maps may still hold outdated Services from an earlier run. Until the servers send a
+    /// snapshot, those entries are used only for clients that cannot fall back to kube-proxy.
     pub fn open(
         host: &'static Host,
         settings: &Settings,

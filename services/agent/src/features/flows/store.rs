@@ -1,9 +1,12 @@
-//! Stores windows of flow records on the node's disk, in a ring of journal files (segments). Each
-//! file is named after the time at which it starts.
+//! Stores flow records on the node's disk. The records are grouped into windows, each of which
+//! covers a period of time. The windows are appended to journal files called segments, and the
+//! oldest segment is deleted when space runs out. Each segment is named after the time at which it
+//! starts.
 //!
-//! A merged file is named `FIRST_LAST_LEVEL`, after the first and last original file that it
-//! replaces. A single rename therefore hides the originals, and a crash cannot cause flows to be
-//! counted twice.
+//! Old segments are merged to save space. The result is named `FIRST_LAST_LEVEL`, where FIRST and
+//! LAST are the names of the first and last segment that it replaces. Readers skip the segments in
+//! that range. So a single rename completes the merge, and a crash cannot cause flows to be counted
+//! twice.
 
 use std::cmp::Reverse;
 use std::fs::{self, DirBuilder};
@@ -24,8 +27,8 @@ use crate::journal::{self, Journal};
 const SEGMENTS: u64 = 64;
 /// The maximum size of a segment file, which a query loads into memory as a whole.
 const SEGMENT_BYTES_MAX: u64 = 1 << 20;
-/// The number of bytes at the start of an encoded window that is enough to hold its start and end
-/// time.
+/// How many bytes of an encoded `FlowWindow` must be read to get its start and end time, which come
+/// first.
 const HEAD_BYTES: usize = 22;
 /// The disk space that flow recording always leaves free, because ADDs write to the same disk.
 const SPARE_BYTES: u64 = 16 << 20;
@@ -39,7 +42,8 @@ pub struct Store {
     size_bytes: u64,
     /// The segment file that new windows are appended to.
     current: Option<Journal>,
-    /// The end time of the last window, even if that window could not be saved.
+    /// The end time of the last window (batch of flow records), even if that window could not be
+    /// saved.
     pub until_wall_ms: Option<u64>,
     /// The last window that an earlier run of the agent saved. It is kept until this run appends
     /// its first window.
@@ -48,8 +52,9 @@ pub struct Store {
 
 struct Segment {
     path: PathBuf,
-    /// The name (start time) of the first original journal whose records are in this file.
-    /// `last_name` is that of the last one.
+    /// The time at which this file's records start, taken from the file's name. A merged file
+    /// replaces a range of original files. This field is then the name of the first original, and
+    /// `last_name` is the name of the last.
     from_wall_ms: u64,
     last_name: u64,
     level: u8,
@@ -125,9 +130,9 @@ impl Store {
     }
 }
 
-/// Adds the connections that were open when the agent stopped to the first window after the
-/// restart. Each may have ended unrecorded at any time in between, so it counts as possibly open
-/// for the whole pause.
+/// Copies the connections that were open when the agent stopped into the first window of records
+/// after its restart. We do not know when each of them ended. So each counts as possibly open for
+/// the whole time that the agent was down.
 fn carry_over(last: FlowWindow, first: &mut FlowWindow) {
     first.knows_open &= last.knows_open;
     let pause_ms = first.until_wall_ms - first.from_wall_ms;
@@ -156,8 +161,10 @@ fn check_room(folder: &Path, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Merges the oldest segments of each level that exceeds its share of the disk space. The two most
-/// detailed levels get small shares, which keeps queries cheap.
+/// Merges old flow records to save space. Each level of detail has a share of the disk space. If a
+/// level exceeds its share, its oldest files are merged into one file of the next, coarser level.
+///
+/// The two most detailed levels get small shares, which keeps queries cheap.
 pub fn coarsen(folder: &Path, size_bytes: u64, exported_ms: u64) -> io::Result<()> {
     let step_bytes = segment_bytes(size_bytes);
     let shares_bytes = [2 * step_bytes, step_bytes, size_bytes / 4 * 3];
@@ -268,9 +275,9 @@ pub fn windows(
 ) -> impl Iterator<Item = FlowWindow> + use<> {
     let (from_ms, until_ms) = period.into_inner();
     let mut segments = segments(folder).unwrap_or_else(|error| unreadable(folder, &error));
-    // Skip segments that start after the period. Keep a segment whose name is just its
-    // predecessor's plus one: it was created after the clock was set back, so its name is not a
-    // real time.
+    // Skip the files that start after the period. A file's name is normally its start time. But
+    // after the clock was set back, a new file is named after the previous file plus one. Such a
+    // name is not a real time, so keep that file.
     let mut next_name = 0;
     segments.retain(|one| {
         let only_follows = one.from_wall_ms == next_name;
@@ -287,8 +294,8 @@ pub fn windows(
     });
     let wanted = encoded.filter(move |bytes| {
         let mut head = FlowWindow::default();
-        // Decode only the first bytes. This fails at the cut, but the start and end time have been
-        // read by then.
+        // Decode only the first bytes. Decoding fails where the bytes are cut off, but by then it
+        // has read the start and end time.
         drop(head.merge(&bytes[..bytes.len().min(HEAD_BYTES)]));
         head.from_wall_ms <= until_ms && from_ms <= head.until_wall_ms
     });

@@ -1,14 +1,14 @@
-//! Adds up flow records and gaps in the records, for both searching and merging. This module does
-//! no I/O.
+//! Adds up flow records. Also combines gaps, which are the periods for which records are missing.
+//! Both searching and merging use this module. It does no I/O.
 
 use berth_proto::flow_gap::{self, CLOCKS_DIFFER_MS};
 use berth_proto::v1::{FlowGap, FlowRecord, FlowWindow};
 
-/// The time grid of merged flow records. A merged record does not extend past a multiple of this
-/// interval.
+/// When flow records are merged, time is divided into slots of this length. A merged record does
+/// not extend past the end of its slot.
 pub const GRID_MS: u64 = 300_000;
-/// How far before a grid boundary a merged record may start. This happens when its first original
-/// record spanned the boundary.
+/// How far a merged record may reach back into the previous time slot (see `GRID_MS`). That happens
+/// if the first of its original records spanned the boundary between the two slots.
 const OVERHANG_MS: u64 = 45_000;
 /// The maximum number of gaps in a list. Beyond it, a new gap is merged into the last one with the
 /// same cause.
@@ -52,9 +52,11 @@ impl Sum {
         key
     }
 
-    /// Returns the number of connections that count as made before `wall_ms`. Those of a merged
-    /// record are assumed to be evenly spread, and all others count at the record's end. See
-    /// `FlowSelector`.
+    /// Returns how many of this record's connections count as made before `wall_ms`.
+    ///
+    /// The exact times are not stored. For a merged record, we assume that the connections are
+    /// spread evenly over its time range. For any other record, they all count as made at its end.
+    /// See `FlowSelector`.
     pub fn calls_before(&self, wall_ms: u64) -> u64 {
         let calls = self.record.calls;
         if wall_ms > self.last_wall_ms {
@@ -103,8 +105,9 @@ pub fn gap(cause: &str, from_wall_ms: u64, until_wall_ms: u64, missed: u64) -> F
     }
 }
 
-/// Returns the uncertainty of the window's timestamps, which is the node's clock offset. Returns 0
-/// for an offset too large to tolerate, because that is reported as a gap instead.
+/// Returns how far the window's timestamps may be wrong, which is the offset between the node's
+/// clock and the leader's. Returns 0 if the offset is too large to allow for, because the window is
+/// then reported as a gap in the records instead.
 pub fn slack_ms(window: &FlowWindow) -> u64 {
     let offset_ms = window.clock_offset_ms.unsigned_abs();
     if offset_ms > CLOCKS_DIFFER_MS {
@@ -137,8 +140,8 @@ pub fn gaps_of(window: &FlowWindow) -> Vec<FlowGap> {
     gaps
 }
 
-/// Adds a gap to the list, and merges it with the last gap of the same cause if they touch. Gaps
-/// caused by a truncated answer are always merged into one.
+/// Adds a gap (a period with missing flow records) to the list. If it touches the last gap with the
+/// same cause, the two are merged. Gaps caused by a truncated answer are always merged into one.
 pub fn add_gap(gaps: &mut Vec<FlowGap>, new: FlowGap) {
     let must_join = gaps.len() >= GAPS_MAX || new.cause == flow_gap::CUT;
     let touches = |old: &FlowGap| {

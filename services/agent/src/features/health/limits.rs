@@ -1,5 +1,5 @@
-//! Tracks the reasons why a node does not use all of DataPath V2. With `--data-path auto`, these
-//! are informational notes rather than faults.
+//! Tracks the reasons why a node does not use all of DataPath V2, the eBPF data path. With
+//! `--data-path auto`, these reasons are informational notes rather than faults.
 
 use std::fs;
 use std::path::Path;

@@ -16,8 +16,8 @@ use super::probes::{Outcome, Probes, Target};
 pub struct Facts<'a> {
     settings: &'a Settings,
     uplink: &'a Uplink,
-    /// The other nodes that matter here: those with an overlay path, or with a pod address in one
-    /// of the subnets in `holders`.
+    /// The other nodes that should be reachable from this one. A node is included if the overlay
+    /// has a path to it, or if it has a pod in one of the subnets in `holders`.
     peers: BTreeMap<NodeId, Peer>,
     /// Maps each pod subnet to the nodes that have addresses in it.
     holders: BTreeMap<IpNet, BTreeSet<NodeId>>,
@@ -102,9 +102,11 @@ impl<'a> Facts<'a> {
             && probes.last(node).is_none_or(|last| last == Outcome::Silent)
     }
 
-    /// Returns the routed subnets whose nodes are all behind a router, as in another zone. The
-    /// subnets of this node's own pods (`own`) never count. `shared` lists the subnets that also
-    /// contain hosts other than pods.
+    /// Returns the routed subnets that can be reached only through a router, because all of their
+    /// nodes are behind one (for example, in another zone).
+    ///
+    /// `own` lists the subnets of this node's pods, which are never returned. `shared` lists the
+    /// subnets that also contain hosts other than pods.
     pub fn off_link(
         &self,
         probes: &Probes,
@@ -112,9 +114,9 @@ impl<'a> Facts<'a> {
         shared: &BTreeSet<IpNet>,
     ) -> BTreeSet<IpNet> {
         let is_far = |subnet: &IpNet, nodes: &BTreeSet<NodeId>| {
-            // Only a subnet named in `--pod-cidr` is assumed to be on the link until a probe shows
-            // otherwise. For other subnets, a wrong on-link route could cut this node off from
-            // hosts on a LAN.
+            // For a subnet named in `--pod-cidr`, assume that it is on the link until a probe shows
+            // otherwise. For other subnets, do not wait for a probe. Wrongly treating one of those
+            // as on the link could cut this node off from hosts on a LAN.
             let needs_no_probe = shared.contains(subnet)
                 || !nodes.is_empty() && !self.settings.pod_cidrs.contains(subnet);
             nodes

@@ -1,6 +1,6 @@
-//! Probes other nodes by ARP. ARP is used because the other node's kernel answers it even if its
-//! agent is down, and because no IP firewall inside the tunnel can block it and cause a false
-//! alarm.
+//! Probes other nodes by ARP. We use ARP for two reasons. The other node's kernel answers even if
+//! its agent is down. And an IP firewall cannot block ARP inside the tunnel, which would cause a
+//! false alarm.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -37,7 +37,8 @@ pub struct Probes {
     /// Maps each node to its last probe's outcome, and to whether the probe before had the same
     /// outcome.
     pub outcomes: BTreeMap<NodeId, (Outcome, bool)>,
-    /// The last node that was probed in turn. The next round starts after it.
+    /// The nodes are probed round-robin, and this is the last one that was probed. The next round
+    /// starts after it.
     cursor: Option<NodeId>,
 }
 

@@ -16,8 +16,8 @@ const LASTS_MS: u64 = 12_000;
 /// The number of rounds over which the route lookups for all remote addresses are spread. A small
 /// cluster needs fewer rounds.
 const ROUNDS: usize = 5;
-/// The smallest batch of remote addresses whose routes are looked up in one round. It also limits
-/// the repeated lookups of broken routes.
+/// The minimum number of other nodes' pod addresses whose routes are looked up in one round. This
+/// is also the maximum number of broken routes that are checked again in each round.
 const ROUND_MIN: usize = 1_000;
 /// The maximum number of route lookups while holding the routes lock, which limits how long an
 /// update from the servers has to wait.
@@ -100,8 +100,9 @@ impl Unrouted {
                 );
             }
         }
-        // Request a full repair only for newly broken routes. The repair restores a missing route,
-        // but repeating it does not help if another route overrides ours.
+        // Request a full repair only for routes that have just broken. One repair is enough to
+        // restore a missing route. If another program's route overrides ours, repeating the repair
+        // would not help.
         cluster.routes().has_gaps |= unrouted
             .iter()
             .any(|address| !self.since_ms.contains_key(address));

@@ -15,8 +15,8 @@ use super::Policy;
 
 /// How often to retry the API server lookup for pods that have no rules yet.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
-/// Pods that already have locally computed rules are looked up again once in this many rounds,
-/// because their labels and policies may change.
+/// The rules that the node computed itself for a pod are recomputed once in this many rounds,
+/// because the pod's labels and the policies may change.
 const ROUNDS_PER_REFRESH: usize = 8;
 
 /// Keeps the locally computed rules up to date, forever. It does not contact the API server as long
@@ -40,8 +40,8 @@ async fn look_up(policy: &Policy, is_refresh: bool) -> HashMap<PolicyPod, PodPol
     let mut found = HashMap::new();
     for pod in pods.await.unwrap_or_default() {
         let answer = policy.lookup.ask(&pod).await;
-        // If the pod was deleted from Kubernetes and its namespace has policies, keep its current
-        // rules until it terminates.
+        // Skip a pod that was deleted from Kubernetes, if its namespace has policies. Such a pod
+        // keeps its current rules until it terminates.
         if let Some(answer) = answer.filter(|one| one.pod.is_some() || one.policies.is_empty()) {
             let rules = local_rules(&pod, answer);
             found.insert(pod, rules);

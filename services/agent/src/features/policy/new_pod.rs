@@ -21,17 +21,19 @@ const RULES_WITHIN: Duration = Duration::from_secs(1);
 /// already has the rules, or if the lookup fails. Runs in parallel with the address allocation.
 pub async fn look_up_rules(policy: &Policy, pod: Option<&PolicyPod>) -> Option<PodPolicy> {
     let pod = pod.filter(|_| policy.is_on())?;
-    // Skip the lookup only if the namespace is already known to have a policy. The operator watches
-    // pods and policies separately, so the servers may report a pod before its namespace's first
-    // policy.
+    // Skip the lookup only if we have the pod's rules, and already know that its namespace has a
+    // policy. Berth's operator watches pods and policies separately. So the servers may send rules
+    // for a pod before they learn of its namespace's first policy.
     if policy.state_is(|state| state.restricts(&pod.namespace) && state.rules_of(pod).is_some()) {
         return None;
     }
     Some(local_rules(pod, policy.lookup.ask(pod).await?))
 }
 
-/// Waits until the data path has the pod's rules from the servers, or else falls back to the
-/// `local` ones. If there are neither, and the namespace has a policy, the pod starts with its
+/// Waits until the servers' NetworkPolicy rules for the pod are installed. If they do not arrive in
+/// time, falls back to `local`, the rules that the node computed itself.
+///
+/// If there are no local rules either, and the namespace has a policy, the pod starts with its
 /// traffic blocked.
 pub async fn wait_for_rules(
     policy: &'static Policy,
@@ -73,8 +75,8 @@ impl Policy {
         self.mode.is_some() && !self.state_is(|state| state.settings.exempt)
     }
 
-    /// Waits until the servers' rules for the pod are installed, and this node's rules for other
-    /// pods include its addresses. Returns false on a timeout.
+    /// Waits until the servers' rules for the pod are installed. The rules of the node's other pods
+    /// must also be recent enough to cover the new pod's addresses. Returns false on a timeout.
     async fn wait_for_stream(
         &self,
         pod: &PolicyPod,

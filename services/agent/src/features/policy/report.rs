@@ -17,11 +17,12 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// How often to report even if nothing has changed. network_policy.proto guarantees a report at
 /// least every 30 s.
 const REPORT_EVERY: Duration = Duration::from_secs(20);
-/// The maximum number of denials, and of pods without enforcement, in one report.
+/// The maximum length of each list in a report: the denied connections, and the pods whose policies
+/// are not enforced.
 const LISTED_MAX: usize = 200;
 
-/// Reads the denied connections and reports them to the servers, forever. All denials are passed to
-/// `count`, but those in a failed report are not sent again.
+/// Reads the denied connections and reports them to the servers, forever. Each reading is also
+/// passed to the callback `count`. If a report cannot be delivered, its denials are not sent again.
 pub async fn run(
     policy: &'static Policy,
     session: &Session,

@@ -11,8 +11,9 @@ use crate::clock::boot_time_ms;
 use crate::features::Parts;
 use crate::runner::Reconciler;
 
-/// A filter that is lost twice within this time is reported as a problem, until this much time
-/// passes without a loss. A single loss is only repaired and logged.
+/// If a pod's NetworkPolicy filter disappears from the kernel twice within this time, we report a
+/// problem. The report ends once the filters have stayed intact for this long. A single loss is
+/// only repaired and logged.
 const LOST_AGAIN_MS: u64 = 30_000;
 /// The maximum number of pods that one message names.
 const NAMED_MAX: usize = 3;
@@ -29,8 +30,8 @@ pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler>
     let policy = parts.policy;
     let mut findings = Findings::default();
     let filters = Reconciler::new("check the NetworkPolicy filters", move |round| {
-        // Store any error in the policy instead of failing the round, because updates from the
-        // servers set and clear the same error.
+        // Record any error in `policy`, instead of failing the round. Updates from the servers can
+        // cause or resolve the same error, so it is tracked in one place.
         policy.note(policy.links.change(|node| {
             super::tell_bound_pods(policy, node);
             node.keep_up_filters()
