@@ -1,5 +1,8 @@
-//! Access to Kubernetes. Everything goes through `kubectl`, so that the user's kubeconfig and login
-//! plugins are used.
+//! The parts of berthctl that work through Kubernetes: the kubectl plugin mode, port-forwards to
+//! the servers, and diagnoses for when the servers cannot be reached.
+//!
+//! Everything goes through `kubectl`, so that the user's kubeconfig and login plugins are used. The
+//! code that runs `kubectl` is in `berthctl_common::kubernetes`.
 
 pub mod drift_warning;
 pub mod node;

@@ -1,9 +1,9 @@
 //! Rewrites the server's error messages in terms of the command line. For example, it shows
 //! `--cooling 3d` where the API says `cooling_ms: 259200000`.
 //!
-//! The argument at fault is found from the field that the error names, or from its value in the
-//! message. This works automatically if a flag or its Rust field has the same name as the API
-//! field. Other flags must be listed in [`ALIASES`].
+//! To find the argument at fault, we use the API field that the error names, or look for an
+//! argument's value in the message. This works automatically if a flag, or its Rust field, has the
+//! same name as the API field. Other flags must be listed in [`ALIASES`].
 
 use std::time::Duration;
 
@@ -14,8 +14,9 @@ use clap::{Arg, ArgMatches, Command};
 
 use berthctl_common::error::Error;
 
-/// Maps API fields to the arguments that set them under a different name. Each field is written as
-/// [`plain`] returns it. An alias is only used if no argument with the field's own name was given.
+/// Maps an API field to the command-line arguments that set it under a different name. Each field
+/// is written in the form that [`plain`] returns. An alias is only used if the user gave no
+/// argument with the field's own name.
 const ALIASES: &[(&str, &[&str])] = &[
     ("address", &["ip"]),
     ("addresses", &["address"]),
@@ -84,8 +85,8 @@ impl Typed {
             Error::Call(CallError::Refused(refusal)) if is_about_input(refusal.code()) => {
                 self.of_field(&refusal.field, &sentence)
             }
-            // Blame a connection option only if it was given as an argument, because its value may
-            // come from a saved context instead.
+            // Blame a connection option only if the user gave it as an argument. Otherwise the bad
+            // value comes from a saved context.
             Error::Call(CallError::Option { option, .. }) if !self.setting(option).is_empty() => {
                 self.of_field(option, &sentence)
             }
@@ -107,8 +108,9 @@ impl Typed {
         // Search for argument values only before the first semicolon. The rest of the message is
         // advice, whose examples could match by accident.
         let cause = reason.split("; ").next().unwrap_or(reason);
-        // Blame `--cluster` if the message is about the cluster, because commands combine it with a
-        // name into a single API field.
+        // If the message is about the cluster's name, blame `--cluster`. The error's field would
+        // not identify that flag, because commands combine the cluster and the object's name into a
+        // single API field.
         let cluster = Some(self.setting("cluster")).filter(|_| cause.starts_with("cluster "));
         let cluster = cluster.filter(|given| !given.is_empty());
         let mut blamed = cluster.unwrap_or_else(|| self.setting(field));
@@ -116,9 +118,9 @@ impl Typed {
             .given()
             .filter(|(_, value)| is_cited(cause, value))
             .collect();
-        // If the message does not start with the field's name, the field only names a kind of
-        // object that several arguments could refer to. Then keep only the arguments whose value
-        // appears in the message.
+        // Narrow the blame down to the arguments whose value appears in the message. This is needed
+        // if the message does not start with the field's name. The field is then only a kind of
+        // object, such as "vswitch", and several arguments could name one.
         let is_another = stripped.is_none() && !cited.is_empty();
         if is_another || blamed.iter().any(|(_, value)| has_word(cause, value)) {
             blamed.retain(|(_, value)| has_word(cause, value));
@@ -134,8 +136,8 @@ impl Typed {
             .then(|| after(&blamed, &reason))
     }
 
-    /// Adds the responsible arguments to an error that berthctl itself produced. Such a message
-    /// either starts with the flag or quotes the value.
+    /// Prefixes an error that berthctl itself produced with the arguments that caused it. We can
+    /// identify them because such a message either starts with the flag or quotes its value.
     fn of_own_error(&self, sentence: &str) -> Option<String> {
         if let Some((flag, _)) = sentence
             .strip_prefix("--")
@@ -274,8 +276,8 @@ pub fn exit(error: &clap::Error) -> ! {
     std::process::exit(error.exit_code())
 }
 
-/// If `error` says that an object was not found, returns the subcommand whose `list` shows objects
-/// of that kind.
+/// If `error` says that an object was not found, returns the subcommand that lists objects of that
+/// kind. For example, it returns "pool" for a node pool, as in `berthctl pool list`.
 fn lister(error: &Error) -> Option<&str> {
     let Error::Call(CallError::Refused(refusal)) = error else {
         return None;
@@ -323,16 +325,17 @@ fn has_word(text: &str, value: &str) -> bool {
         || !value.is_empty() && words.any(|word| word.trim_end_matches(':') == value)
 }
 
-/// Returns true if `text` definitely refers to `value`. A value that is just a word or a number
-/// usually does not count, because it may appear by chance, as with `--zone a`.
+/// Returns true if `text` definitely refers to `value`. A plain word or number could appear in
+/// `text` by chance, like the "a" of `--zone a`. Such a value only counts if `text` says that it
+/// "does not exist".
 fn is_cited(text: &str, value: &str) -> bool {
     let text = text.split(" such as ").next().unwrap_or(text);
     let is_common = value.chars().all(char::is_alphabetic) || value.chars().all(char::is_numeric);
     text.contains(&format!(" {value} does not exist")) || !is_common && has_word(text, value)
 }
 
-/// Rewrites a message about a field in milliseconds so that it shows durations as users type them,
-/// such as `3d`. For a timestamp field, the raw number is removed.
+/// Rewrites an error message about a field that is in milliseconds. A duration is shown as users
+/// type it, such as `3d`. If the field is a timestamp, the raw number is removed from the message.
 fn in_durations(field: &str, reason: &str) -> String {
     let number = reason
         .split_once(' ')

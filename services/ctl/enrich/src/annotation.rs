@@ -1,5 +1,5 @@
-//! Writes a log record with the names of its addresses' holders inserted, using the record's own
-//! format (text, table or JSON).
+//! Writes a log record, and inserts the names of the pods or other objects that held its addresses.
+//! The names are added in the record's own format: text, table or JSON.
 
 use std::io::{self, Write};
 
@@ -13,12 +13,13 @@ use berthctl_common::time::Moment;
 struct Named<'a> {
     mention: &'a Mention,
     candidates: Vec<Candidate<'a>>,
-    /// The number of additional candidate pods behind a node's address. They are only counted,
-    /// because listing them would make the line too long.
+    /// The number of further pods that may have made the connection from a node's address. They are
+    /// only counted, because listing them would make the line too long.
     unlisted: usize,
 }
 
-/// Describes how certain the names are that were added to a log record.
+/// Describes the result of annotating a log record: whether any names were added, and how certain
+/// they are.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     Nobody,
@@ -156,8 +157,9 @@ impl<W: Write> Writer<'_, W> {
             for candidate in &one.candidates {
                 write!(self.output, "{before}")?;
                 self.candidate(one, candidate)?;
-                // Add the event's own time range if it differs from the record's, because the same
-                // address may appear in several events of one record.
+                // One JSON record can contain several events, each with its own time. If this
+                // address belongs to such an event, add the event's time range, because the same
+                // address may also appear in other events.
                 if let Some(period) = one
                     .mention
                     .period

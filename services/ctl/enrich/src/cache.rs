@@ -1,8 +1,8 @@
-//! Caches who held each address and when, within a memory budget, and determines which lookups a
+//! Caches who held each address and when, within a memory budget. Also determines which lookups a
 //! batch of log records still needs.
 //!
 //! One lookup returns the whole period for which a pod held an address, so later log lines rarely
-//! need another one.
+//! need another lookup.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -24,8 +24,10 @@ const HOLDER_BYTES: usize = 72;
 /// A pod, node, claim or reservation that may have had an address at the time of a log line.
 pub struct Candidate<'a> {
     pub holder: &'a Holder,
-    /// True if the candidate definitely had the address at that time. False if it only had it at a
-    /// nearby time, if history from that time was lost, or if a server's clock was wrong.
+    /// True if the candidate definitely had the address at that time. It is false in three cases:
+    /// - the candidate only had the address shortly before or after,
+    /// - the history of that time was lost, or
+    /// - a server's clock was wrong.
     pub is_certain: bool,
     /// True if the candidate is a pod whose traffic was masqueraded to its node's address.
     pub is_masqueraded: bool,
@@ -38,8 +40,8 @@ pub struct Candidate<'a> {
 pub struct Question {
     pub address: IpAddr,
     pub period: Period,
-    /// The periods for which the log records actually need the holders, including the margins. They
-    /// are sorted and disjoint.
+    /// The parts of `period` that the log records refer to, widened by the margin for clock
+    /// differences. They are sorted and disjoint.
     needed: Vec<Period>,
     answer: Vec<Holder>,
     /// True if holders outside the `needed` periods were dropped from `answer` to save memory.
@@ -49,8 +51,9 @@ pub struct Question {
 struct Entry {
     /// The period for which `holders` is complete and can no longer change.
     settled: Period,
-    /// The address's holders, sorted by start time. Each is paired with the latest end time of all
-    /// holders up to it, which makes a binary search possible.
+    /// The address's holders, sorted by start time. Each holder is paired with the latest end time
+    /// among itself and all earlier holders. Those times never decrease, so we can use a binary
+    /// search on them.
     holders: Box<[(Holder, u64)]>,
 }
 
@@ -80,8 +83,9 @@ impl Cache {
         }
     }
 
-    /// Returns the lookups that `records` need and that the cache cannot answer, sorted by address.
-    /// Once their results are stored, `candidates` gives correct results for these records.
+    /// Returns the lookups that are needed to annotate `records`, sorted by address. Lookups that
+    /// the cache can already answer are left out. The caller must store the results before it calls
+    /// `candidates` for these records.
     pub fn questions(&mut self, records: &[Record]) -> Vec<Question> {
         if self.used_bytes > self.budget_bytes {
             self.evict();
@@ -186,9 +190,10 @@ impl Cache {
         }
     }
 
-    /// Moves the results of the completed lookups into the cache. Addresses without holders are not
-    /// cached, because a firewall log can contain millions of them and they are cheap for the
-    /// servers to look up.
+    /// Moves the results of the completed lookups into the cache.
+    ///
+    /// An address that nobody held is not cached. A firewall log can contain millions of such
+    /// addresses, and they are cheap for the servers to look up.
     pub fn store(&mut self, questions: &mut [Question], asked_ms: u64) {
         for question in questions
             .iter_mut()
@@ -199,8 +204,9 @@ impl Cache {
             let pods = holders
                 .iter()
                 .filter(|holder| holder.is_pod())
-                // Do not treat a pod's period as complete if a server's clock was wrong during it,
-                // because another pod's period might then overlap it.
+                // While a pod holds an address, nobody else can, so we normally know all holders
+                // for that pod's whole period. Skip the pod if a server's clock was wrong during
+                // that period, because another pod's period might then overlap it.
                 .filter(|pod| !self.gaps.iter().any(|gap| is_in_doubt(gap, pod.period)))
                 .map(|pod| pod.period);
             let mut settled = pods.fold(question.period, Period::hull);
@@ -226,9 +232,12 @@ impl Cache {
         }
     }
 
-    /// Returns the time range in which to search for holders for a log time. It covers `period`
-    /// with the margin, plus the preceding time in which the address's last pod is used as a
-    /// fallback.
+    /// Returns the time range in which to search for holders, given the time `period` of a log
+    /// line.
+    ///
+    /// The range is `period` widened by the margin for clock differences. It also reaches
+    /// `LAG_MS_MAX` into the past, because we fall back to the previous pod if nobody held the
+    /// address.
     fn searched(&self, period: Period) -> Period {
         let near = period.widened(self.margin_ms);
         Period {
@@ -282,9 +291,10 @@ impl Cache {
         candidates
     }
 
-    /// Returns the gap in the servers' history that overlaps `period`, if any. The time before the
-    /// cluster's creation only counts as a gap if all of `period` lies in it, since no events can
-    /// be missing from that time.
+    /// Returns the gap in the servers' history that overlaps `period`, if any.
+    ///
+    /// The time before the cluster was created is also listed as a gap, but no events can be
+    /// missing from it. So that gap is only returned if all of `period` lies within it.
     pub fn gap(&self, period: Period) -> Option<&v1::HistoryGap> {
         self.gaps.iter().find(|gap| {
             let from_ms = if gap.cause == "creation" {

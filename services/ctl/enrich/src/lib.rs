@@ -1,17 +1,23 @@
-//! Implements `berthctl enrich`, which annotates each line of a log with the pods that had its IP
-//! addresses at that time.
+//! This crate implements `berthctl enrich`. The command reads a log, and annotates each line with
+//! the pods that had the line's IP addresses at that time.
 //!
-//! The log flows through these modules:
+//! Read this file, `lib.rs`, first. [`Enrich::run`] is the main loop, and passes the log through
+//! these modules:
 //!
 //! 1. `input` reads the log, and passes on batches of the records that `parser` finds.
-//! 2. `cache` determines which addresses in a batch must be looked up on the servers. `callers`
-//!    does the same for node addresses, which may hide masqueraded pods.
-//! 3. `annotation` inserts the resulting names into the records.
+//! 2. `cache` determines which addresses in a batch must be looked up. `callers` does the same for
+//!    node addresses, which may hide masqueraded pods.
+//! 3. `servers` sends those lookups to Berth's servers.
+//! 4. `annotation` inserts the resulting names into the records.
 //!
-//! The log is never decoded and re-encoded, so all of its original bytes are preserved. Only
-//! `input` and `servers` do their own I/O.
+//! The log is never decoded and re-encoded, so all of its original bytes are preserved. Apart from
+//! this file, only `input` and `servers` do their own I/O.
+//!
+//! The crate knows nothing of Kubernetes' API or of berthctl's other commands. All its information
+//! about pods comes from Berth's servers.
 
-// The standard macros panic when their reader goes away; see berth_conventions::output.
+// `println!` and `eprintln!` panic if the output pipe is closed. Use `berth_conventions::output`
+// instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod annotation;
@@ -75,40 +81,43 @@ changes. Near a hand-over, shop/web-0?|shop/web-1 names both holders; ? marks on
 A node's address stands for the pod that made the line's call, as far as the node's flows tell, and else for all that may have.
 Assumptions and counts go to stderr.";
 
-/// Add to each line of a log the pods that had its addresses at that line's time
+/// Annotate a log: add to each line the pods that had the line's IP addresses at that time
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Enrich {
-    /// Text, syslog, CSV, JSON lines, or a flow log of Alibaba Cloud or AWS; it may be gzipped
-    /// [default: standard input]
+    /// The log to read: text, syslog, CSV, JSON lines, or a flow log of Alibaba Cloud or AWS; it
+    /// may be gzipped [default: standard input]
     file: Option<PathBuf>,
-    /// The column, JSON path or key with the time, or its number from 1. Several are a start and an
-    /// end, or the parts of one time [default: detected]
+    /// The field that holds the time: a column name, JSON path, key, or column number starting
+    /// at 1. Give several fields for a start and an end, or for a time that is split into parts
+    /// [default: detected]
     #[arg(long, alias = "time-column", value_name = "FIELD", value_delimiter = ',', value_parser = field)]
     time_field: Vec<String>,
-    /// The unit of a session's duration that is a plain number: s, ms, us or ns [default: only a
-    /// known layout's]
+    /// The unit of a session's duration, if the log gives it as a plain number: s, ms, us or ns
+    /// [default: the unit of the log's layout, if that layout is known]
     #[arg(long, value_name = "UNIT", value_parser = duration_unit_ns, conflicts_with = "time_field")]
     duration_unit: Option<u64>,
-    /// Look for addresses only in these fields. A table gets a column for each [default: the whole
-    /// line]
+    /// Look for addresses only in these fields. If the log is a table, it gets one new column per
+    /// field [default: the whole line]
     #[arg(long, alias = "address-column", value_name = "FIELD", value_delimiter = ',', value_parser = field)]
     address_field: Vec<String>,
     /// The log's format [default: detected]
     #[arg(long, value_enum, ignore_case = true, value_name = "FORMAT")]
     input_format: Option<InputFormat>,
-    /// How far the log's clock may differ from the servers'. Holders within it are named too
+    /// How far the log's clock may differ from the servers' clocks. A pod is also named if it had
+    /// the address within this margin of the line's time
     #[arg(long, default_value = "2s", value_name = "TIME", value_parser = time::parse_distance)]
     margin: Duration,
-    /// The address and port that the lines' clients have called, whatever the lines say. It tells a
-    /// node's masqueraded pods apart
+    /// The destination address and port of the logged connections; overrides what the lines say. It
+    /// helps to tell which pod made a connection that a node masqueraded
     #[arg(long, value_name = "ADDRESS:PORT")]
     peer: Option<Peer>,
-    /// The first line's year, for times without one [default: the most recent that fits]
+    /// The year of the first line, if the log's times have no year [default: the most recent year
+    /// that fits]
     #[arg(long, value_parser = clap::value_parser!(i16).range(1970..=2099), conflicts_with = "date")]
     year: Option<i16>,
-    /// The first line's date, such as 2026-01-31, for times without one [default: the most recent
-    /// that fits]
+    /// The date of the first line, such as 2026-01-31, if the log's times have no date [default:
+    /// the most recent date that fits]
     #[arg(long, value_parser = |text: &str| text.trim().parse::<Date>().map_err(|_| "write a date such as 2026-01-31"))]
     date: Option<Date>,
     /// How to read a date such as 01/02/2026
@@ -192,8 +201,9 @@ impl Enrich {
         Ok(Parser::new(layout, calendar))
     }
 
-    /// Fetches everything that is needed to annotate `batch`. Stores the addresses' holders in
-    /// `cache`, and returns the pods that may be behind node addresses.
+    /// Fetches everything that is needed to annotate `batch`. Stores in `cache` who held each
+    /// address. For a node's address, returns the masqueraded pods that may have made the
+    /// connection.
     async fn look_up(
         &self,
         batch: &Batch,

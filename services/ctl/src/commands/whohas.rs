@@ -21,20 +21,22 @@ use berthctl_common::time::{self, Moment};
 /// `--margin` of `berthctl enrich`.
 const MARGIN_MS: u64 = 2_000;
 
-/// Show who has an address or the addresses of a CIDR, now or at a past time
+/// Show who has an address, now or at a past time. Also accepts a CIDR
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  berthctl whohas 10.0.3.7\n  berthctl whohas 10.0.3.7 --at 14:02:11\n  berthctl whohas 192.168.0.5 --at 14:02:11 --peer 203.0.113.9:443\n  berthctl whohas 198.51.100.130:3517 --at 14:02:11\n  berthctl whohas 10.0.3.0/28 -o csv"
 )]
 pub struct WhoHas {
     /// An address, a CIDR, or a range such as 10.0.3.10-20. For a CIDR or range, all addresses that
-    /// are not free are listed. For an egress claim's address, add the source port: ADDRESS:PORT
+    /// are not free are listed. If several pods share the address through an egress claim, add the
+    /// source port: ADDRESS:PORT
     address: String,
     /// Show the state at this past time [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::parse_past)]
     at: Option<Moment>,
-    /// For the address of a node or an egress claim: what it called, as an address, a port or both.
-    /// The node's flows then tell which pod that was
+    /// The destination of the connection, as an address, a port or both. Use it if several pods
+    /// share the source address of a node or an egress claim. The node's recorded connections then
+    /// show which pod it was
     #[arg(long, value_name = "ADDRESS:PORT")]
     peer: Option<Peer>,
     #[command(flatten)]
@@ -77,8 +79,9 @@ impl WhoHas {
     }
 }
 
-/// Builds the request for the pods that may have connected from a node's or egress address at the
-/// given time. As in `berthctl enrich`, a time without milliseconds covers that whole second.
+/// Builds a request that asks which pods may have made a connection from a shared source address at
+/// the given time. The address belongs to a node or to an egress claim. As in `berthctl enrich`, a
+/// time without milliseconds covers that whole second.
 fn call(request: v1::WhoHasRequest, source_port: u16, peer: Peer) -> v1::ListCallersRequest {
     let at_ms = request.at_wall_ms;
     let is_whole_second = at_ms != 0 && at_ms.is_multiple_of(1_000);

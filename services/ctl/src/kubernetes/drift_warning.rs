@@ -1,5 +1,5 @@
-//! Warns before a change that the operator will undo, because a Kubernetes object or a Helm value
-//! declares the same setting.
+//! Warns the user if the operator will undo the change that a command is about to make. That
+//! happens if a Kubernetes object or a Helm value declares the same setting.
 
 use berth_conventions::annotations::PAUSED;
 use berth_conventions::output::note;
@@ -58,9 +58,10 @@ struct Change<'a> {
     options: &'a ArgMatches,
 }
 
-/// Prints a warning to stderr if the operator will undo this command's change. Kubernetes is only
-/// checked if the connection was set up through it, because kubectl might otherwise point at a
-/// different cluster.
+/// Prints a warning to stderr if the operator will undo this command's change.
+///
+/// We only look for Kubernetes objects if the user reaches the servers through `berthctl login` or
+/// a port-forward. Otherwise kubectl might point at a different cluster than berthctl does.
 pub fn warn(matches: &ArgMatches, connection: &Connection) {
     let by_login = connection.to_context().is_encrypted() && connection.tls_ca.is_none();
     let by_kubernetes = by_login || !connection.tunnels.is_empty();
@@ -146,8 +147,8 @@ impl<'a> Change<'a> {
         ))
     }
 
-    /// Returns true if the command refers to the vSwitch, claim or other ledger entry that the
-    /// operator creates from `object`.
+    /// Returns true if the command changes the ledger entry that the operator creates from the
+    /// Kubernetes `object`. Such an entry is a vSwitch or a claim, for example.
     fn is_about(&self, object: &Value) -> bool {
         let text = |value: &'_ Value| value.as_str().unwrap_or_default().to_owned();
         let (name, namespace) = (

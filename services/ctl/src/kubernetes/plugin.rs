@@ -43,8 +43,9 @@ pub fn named(command: Command) -> Command {
     }
 }
 
-/// When running as a kubectl plugin without explicit endpoints, opens port-forwards to the servers
-/// and points `connection` at them. Dropping the returned value closes them.
+/// Opens port-forwards to the servers, and points `connection` at them. This only happens if
+/// berthctl runs as a kubectl plugin and the user gave no endpoints or context. Dropping the
+/// returned value closes the port-forwards.
 pub fn connect(
     matches: &ArgMatches,
     connection: &mut Connection,

@@ -17,8 +17,8 @@ const PORT: &str = ":7400";
 /// How long to wait for the remaining port-forwards once the first one is open. This keeps a server
 /// on an unresponsive node from delaying the command.
 const OPEN_WITHIN: Duration = Duration::from_secs(5);
-/// How long to wait for the first port-forward to open. This is longer, because even the first one
-/// can be slow on a busy machine.
+/// How long to wait for the first port-forward to open. This is longer than `OPEN_WITHIN`, because
+/// kubectl can be slow to start on a busy machine.
 const FIRST_OPEN_WITHIN: Duration = Duration::from_secs(30);
 
 /// The running `kubectl port-forward` processes for the servers. They are stopped when this value

@@ -1,9 +1,10 @@
 //! Runs `kubectl berth check` inside a server's pod with `kubectl exec`. This is the fallback if
-//! the user has no working login, since logging in requires the operator.
+//! the user has no working login. Logging in requires the operator, which may be down.
 //!
-//! Kubernetes controls who may exec into the pod, and can audit it. The server's own certificate is
-//! read-only, and its key stays in the pod. The alternative, signing a certificate locally, would
-//! copy the CA's key to the user's machine.
+//! This is safe, because Kubernetes controls who may exec into the pod, and can audit it. The check
+//! uses the server's own certificate, which only permits reading, and its key stays in the pod. We
+//! could sign a certificate locally instead, but that would copy the CA's key to the user's
+//! machine.
 
 use berth_client::Error as CallError;
 use berth_context::Files;
@@ -27,8 +28,8 @@ pub fn can_help(matches: &ArgMatches, error: &Error) -> bool {
     let Some(("check", check)) = matches.subcommand() else {
         return false;
     };
-    // Do not use the fallback with these options. For example, `--watch` would keep running in the
-    // pod after the user had stopped kubectl.
+    // With any of these options, the user needs a real login, so do not run the check in a server's
+    // pod. For example, `--watch` would keep running in the pod after the user had stopped kubectl.
     let needs_login = ["repair", "watch", "context", "tls_ca", "tls_cert"]
         .iter()
         .any(|id| check.value_source(id) > Some(ValueSource::DefaultValue));
@@ -117,7 +118,8 @@ pub(super) fn servers(kubectl: &Kubectl) -> Result<Vec<Value>, Error> {
                 continue;
             }
         };
-        // Do not choose between several namespaces, because any tenant can give a pod these labels.
+        // If several namespaces have matching pods, do not pick one. Any tenant can give a pod the
+        // labels of Berth's servers.
         if pods.iter().any(|pod| namespace(pod) != namespace(&pods[0])) {
             reason = "several namespaces have some".to_owned();
         } else if !pods.is_empty() {

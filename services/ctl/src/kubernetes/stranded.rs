@@ -12,9 +12,10 @@ use berthctl_common::error::Error;
 use berthctl_common::kubernetes::json::{condition, items, name, text};
 use berthctl_common::kubernetes::kubectl::Kubectl;
 
-/// Returns the reason why `kubectl berth status` or `check` found no leader, if Kubernetes shows
-/// one. Returns `None` if the user may not list nodes and volumes, so that the command's own error
-/// is shown.
+/// Explains why `kubectl berth status` or `check` found no leader, based on what Kubernetes shows.
+///
+/// Returns `None` if Kubernetes shows no cause, or if the user may not list nodes and volumes. The
+/// caller then prints the command's own error.
 pub fn explain(matches: &ArgMatches) -> Option<Error> {
     let asks_for_health = matches!(matches.subcommand_name(), Some("status" | "check"));
     let asks_this_cluster = plugin::is_plugin()

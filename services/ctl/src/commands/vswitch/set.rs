@@ -67,7 +67,7 @@ pub struct Set {
     /// [default: unchanged]
     #[arg(long, value_name = "MODE", value_parser = ["manual", "lease", "overlay"], ignore_case = true)]
     fencing: Option<String>,
-    /// Whether pods that name no vSwitch get its addresses [default: unchanged]
+    /// Whether pods that do not name a vSwitch may get addresses from this one [default: unchanged]
     #[arg(long, value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
     auto_assign: Option<bool>,
     #[command(flatten)]

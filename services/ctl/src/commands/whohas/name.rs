@@ -9,16 +9,16 @@ use berthctl_common::session::Session;
 /// The maximum number of matching pods that the error message lists.
 const PODS_MAX: usize = 3;
 
-/// Returns true if `text` looks like a name or a wildcard pattern. A mistyped address does not, so
-/// that it gets the error message for invalid addresses.
+/// Returns true if `text` looks like a name or a wildcard pattern. Returns false for a mistyped
+/// address such as "10.0.3.x", so that the user gets the error message for an invalid address.
 pub fn is_name(text: &str) -> bool {
     let first_part = text.split('.').next().unwrap_or_default();
     !text.contains(':')
         && first_part.contains(|letter: char| letter.is_alphabetic() || letter == '*')
 }
 
-/// Builds the error for a name. It suggests the commands that accept names, and lists the current
-/// addresses of any pods with this name.
+/// Builds the error for a user who gave `whohas` a name instead of an address. The error suggests
+/// commands that accept names, and lists the current addresses of any pods with this name.
 pub(super) async fn refusal(session: &Session, asked: &WhoHas) -> Error {
     let name = asked.address.trim();
     let request = v1::ListMatchesRequest {

@@ -28,7 +28,8 @@ pub(super) async fn holders(
     };
     let mut list = List::default();
     let mut pages = session.client().pages(request);
-    // Keep only the first page's notes about omitted data, since they apply to the whole range.
+    // Keep only the first page's notes about omitted data, because those notes already apply to the
+    // whole range.
     let mut left_out = None;
     while let Some(page) = pages.next().await? {
         list.extend(page.holders, page.revision);
