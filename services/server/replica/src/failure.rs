@@ -10,9 +10,12 @@ use berth_domain::outcome::Refusal;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Returns advice on how to enlarge a vSwitch. It lists all three ways, because the server cannot
-/// tell how the vSwitch is managed. Helm values override a VSwitch object, and the operator reverts
-/// `berthctl` changes that contradict such an object.
+/// Returns advice on how to enlarge a vSwitch.
+///
+/// A vSwitch can be defined in Helm values, by a VSwitch object, or with `berthctl`. It must be
+/// changed in the right place: Helm values override the object, and the operator reverts `berthctl`
+/// changes that contradict the object. The server cannot tell which applies, so the advice lists
+/// all three.
 pub fn widen(vswitch: &VSwitchName) -> String {
     format!(
         "widen its cidr (in the Helm value `subnets` if it is listed there, else with `kubectl edit vswitch {vswitch}`, or without such \
@@ -20,8 +23,8 @@ pub fn widen(vswitch: &VSwitchName) -> String {
     )
 }
 
-/// Returns advice on how to get more addresses when a vSwitch is full. For a node pool, it advises
-/// adding a vSwitch, because a cloud vSwitch cannot be enlarged.
+/// Returns advice on how to get more addresses when a vSwitch is full. If the vSwitch is used by a
+/// node pool, the advice is to add another vSwitch, because the cloud cannot enlarge one.
 fn more_room(vswitch: &VSwitchName, pool: Option<&NodePoolName>) -> String {
     match pool {
         Some(pool) => format!(
@@ -78,8 +81,8 @@ pub enum Failure {
         /// The time until the next address becomes available, in milliseconds.
         retry_after_ms: u64,
     },
-    /// The claim's address cannot be used yet, because the previous sandbox's interface may still
-    /// exist. It becomes available on its own after a delay.
+    /// The pod's static address cannot be used yet, because the interface of the previous sandbox
+    /// with that address may still exist. The address becomes available on its own after a delay.
     #[error(
         "the static address of claim {claim} is still held by {holder}: try again in {retry_after_ms} ms"
     )]
@@ -90,21 +93,21 @@ pub enum Failure {
         /// The time until the address becomes available, in milliseconds. It is at least 1.
         retry_after_ms: u64,
     },
-    /// Another sandbox holds the claim's address, and there is no proof yet that this sandbox is
-    /// gone.
+    /// Another sandbox still holds the pod's static address. The address can only be handed over
+    /// once there is proof that the other sandbox is gone.
     #[error("the pod's static address is still held by {holder}; waiting for {awaited}")]
     HandOverAwaited {
         /// A description of the sandbox that holds the address, for the message.
         holder: String,
-        /// A description of the events that would prove the sandbox gone, and of what an
+        /// Text for the message. It says what would prove that the sandbox is gone, and what an
         /// administrator can do.
         awaited: String,
-        /// The time in milliseconds until such a proof arises on its own, assuming that the
-        /// sandbox's node stays unreachable. `None` if that cannot be predicted.
+        /// The time in milliseconds until the sandbox automatically counts as gone, assuming that
+        /// its node stays unreachable. `None` if that cannot be predicted.
         retry_after_ms: Option<u64>,
     },
-    /// The pod's workload gets its static addresses from a claim template, and all of the
-    /// template's slots are in use.
+    /// All static addresses of the pod's workload are in use. The workload gets them from a claim
+    /// template, which has a fixed number of slots.
     #[error(
         "all {slots} slots of claim template {template} are taken by {holders}, so the pod waits for a free one; raise `slots` or set \
          `overflow: Dynamic` in the IPClaimTemplate (without such an object, use `berthctl claim template set`){rollout}"
@@ -122,8 +125,8 @@ pub enum Failure {
         /// be predicted.
         retry_after_ms: Option<u64>,
     },
-    /// The pod's static address needs a new shared ENI on its node, but the vSwitch has no free
-    /// address to be that ENI's primary address.
+    /// The pod's static address can only be attached to its node through a new shared ENI. That ENI
+    /// needs a primary address of its own, but the vSwitch has no free address left.
     #[error(
         "vSwitch {vswitch} has no address left, and node {node} needs one for a new ENI that can take the pod's static address; end a pod \
          or delete a claim in that vSwitch, or schedule the pod on a node that has an ENI there (see `berthctl eni list`)"
@@ -132,8 +135,8 @@ pub enum Failure {
         vswitch: VSwitchName,
         node: NodeName,
     },
-    /// The pod's claim must be created before the ADD can proceed. The leader's admission layer
-    /// creates the claim, and then retries the ADD.
+    /// The pod needs a claim (a reservation of its static address) that does not exist yet. The
+    /// leader handles this failure by creating the claim, and then retrying the ADD.
     #[error("claim {} is still getting its address; try again", .0.name)]
     ClaimNeeded(Box<CreateClaim>),
     /// The request asks for a specific address that may not be assigned.
@@ -145,8 +148,8 @@ pub enum Failure {
         /// Why the address may not be assigned, including the CIDRs in which it would have to lie.
         reason: String,
     },
-    /// The decision depends on the pod's state in Kubernetes, but the operator's reports of that
-    /// state are missing or too old.
+    /// The server needs to know the pod's state in Kubernetes in order to decide. The operator
+    /// reports that state, but its reports are missing or too old.
     #[error(
         "berth-operator's reports on Kubernetes cluster {cluster} {reason}; check that berth-operator is running and can reach the servers"
     )]
@@ -157,8 +160,8 @@ pub enum Failure {
         /// old".
         reason: String,
     },
-    /// A Kubernetes object applies to the pod, but its settings have not been stored in the ledger
-    /// yet.
+    /// The pod must wait for a Kubernetes object that applies to it. That object's settings have
+    /// not been stored in the ledger yet.
     #[error("the pod waits, because {why}")]
     ObjectAwaited {
         /// A description of the object, its state, and what to do about it.
@@ -211,8 +214,8 @@ pub enum Failure {
         /// Advice on how to create the missing object.
         advice: String,
     },
-    /// The node's name belongs, or may belong, to a different machine than the caller, and the
-    /// node's pods run on that machine.
+    /// The caller uses a node name that belongs, or may belong, to a different machine. The node's
+    /// pods run on that other machine.
     #[error("{why}")]
     AnotherMachine {
         /// The evidence that the machine is different, and what to do about it.
@@ -241,8 +244,8 @@ pub enum Failure {
         /// Why the change was refused, and what to do about it.
         reason: String,
     },
-    /// One of several interfaces requested together for a pod could not get an address, so none of
-    /// them got one.
+    /// Addresses were requested for several interfaces of a pod at once, and one interface could
+    /// not get an address. As a result, none of them got one.
     #[error("interface {} of network {}: {why}; none of the pod's interfaces got an address", key.interface, key.network)]
     Interface {
         key: Arc<AttachmentKey>,
@@ -269,13 +272,14 @@ fn leader_sentence(endpoint: Option<&str>) -> String {
 // === impl Failure ===
 
 impl Failure {
-    /// Returns true if the request definitely had no effect. Only `Unknown` leaves that open.
+    /// Returns true if the request definitely had no effect. That is the case for every failure
+    /// except `Unknown`.
     pub fn is_certain(&self) -> bool {
         !matches!(self, Self::Unknown { .. })
     }
 
-    /// Wraps the failure so that it names the pod interface `key`. Failures that concern the whole
-    /// server are returned unchanged.
+    /// Wraps the failure so that its message names the pod interface `key` that it is about.
+    /// Failures that concern the whole server are returned unchanged.
     pub fn of_interface(self, key: &Arc<AttachmentKey>) -> Self {
         match self {
             Self::NotLeader { .. } | Self::Busy { .. } | Self::Unknown { .. } => self,
@@ -327,8 +331,9 @@ impl Failure {
         }
     }
 
-    /// Returns the claim that must be created before the ADD can succeed, if that is why it failed.
-    /// The command includes any addresses that the pod requested.
+    /// If the ADD failed because the pod's claim (its static address reservation) does not exist
+    /// yet, returns the command that creates it. The command includes any addresses that the pod
+    /// requested.
     pub fn needed_claim(&self) -> Option<&CreateClaim> {
         match self {
             Self::ClaimNeeded(claim) => Some(claim),
@@ -337,9 +342,11 @@ impl Failure {
         }
     }
 
-    /// Converts the failure of a step that follows a successful change into `Unknown`, so that the
-    /// caller does not conclude that nothing happened. A refusal by the ledger is kept, because it
-    /// describes the current state.
+    /// Converts the failure into `Unknown`. Use this if a change succeeded but a later step failed,
+    /// such as reading back the result. Otherwise the caller would conclude that nothing was
+    /// changed.
+    ///
+    /// A refusal by the ledger is returned unchanged, because it describes the current state.
     pub fn after_it_was_done(self) -> Self {
         match self {
             Self::Refused(_) | Self::Unknown { .. } => self,

@@ -1,8 +1,8 @@
-//! Groups the ledger's applied changes by the actor that needs them, so that each actor can keep
-//! its view of the ledger up to date.
+//! Sorts the changes to the ledger into one batch for each actor that needs them. Each actor uses
+//! its batch to keep its own view of the ledger up to date.
 //!
-//! The changes keep their order. Each carries its revision, so that an actor that was loaded from
-//! the ledger at some revision can skip the changes that it already has. This module does no IO.
+//! The changes keep their order, and each carries its revision. An actor that has just loaded its
+//! view from the ledger can therefore skip the changes that it already has. This module does no IO.
 
 use crate::planted::{self, Planted};
 use berth_domain::event::EventGroup;
@@ -19,7 +19,7 @@ pub const APPLIED_MAX: usize = 8_192;
 /// A notification from the raft thread that the ledger has changed.
 #[derive(Clone, Debug)]
 pub enum Applied {
-    /// The event groups that one log entry produced.
+    /// The events that one log entry produced, grouped by revision.
     Groups(Arc<[EventGroup]>),
     /// A snapshot from another replica has replaced the ledger.
     Snapshot,
@@ -36,20 +36,20 @@ pub struct Batches {
     /// For each node, the changes to its allocations, addresses, ENIs and cloud jobs, and to its
     /// own row.
     pub nodes: BTreeMap<NodeId, Vec<Dated>>,
-    /// The changes for the shared view in which nodes, vSwitches, claims and other rows are looked
-    /// up. This includes allocations, and the locations of addresses kept for claims.
+    /// The changes for the shared lookup tables of nodes, vSwitches, claims and other ledger rows.
+    /// They include changes to allocations, and to addresses that are reserved for a claim.
     pub rows: Vec<Dated>,
     /// The changes for the cloud actor: ENIs, cloud jobs, and the rows from which cloud API calls
     /// are built.
     pub cloud: Vec<Dated>,
-    /// The changes that every vSwitch and node actor needs, which are those about the progress of a
-    /// recovery.
+    /// The changes that every vSwitch actor and every node actor needs. They describe the progress
+    /// of a disaster recovery.
     pub everyone: Vec<Dated>,
     /// The names of the claims that changed. Requests that wait for one of these claims must check
     /// it again.
     pub claims: Vec<ClaimName>,
-    /// The claims whose kept addresses changed their state or location. Requests that wait for one
-    /// of these claims must check it again.
+    /// The claims (static address reservations) whose address changed its state or its location.
+    /// Requests that wait for one of these claims must check it again.
     pub moved: Vec<ClaimId>,
     /// The last revision whose changes are included, or 0 if the batch is empty.
     pub revision: Revision,
@@ -194,9 +194,11 @@ fn held_for(state: &Option<AddressState>) -> Option<ClaimId> {
     }
 }
 
-/// Returns the node whose actor must track an address that no sandbox uses. A warm (pre-allocated)
-/// address is that actor's to assign. An address that is cooling or kept for a claim still takes up
-/// room on the node's ENI.
+/// If no sandbox uses the address, returns the node whose actor must still keep track of it. There
+/// are two cases:
+/// - The address is pre-allocated to the node, whose actor may assign it.
+/// - The address was recently released or is reserved for a claim, but still takes up room on the
+///   node's ENI.
 fn stands_on(state: &Option<AddressState>) -> Option<NodeId> {
     match state {
         Some(AddressState::Idle { node, .. } | AddressState::Lent { node, .. }) => Some(*node),
@@ -210,7 +212,7 @@ fn stands_on(state: &Option<AddressState>) -> Option<NodeId> {
     }
 }
 
-/// Returns the nodes `before` and `after`, without repeating a node that is both.
+/// Returns the nodes `before` and `after`. If they are the same node, it is returned only once.
 fn nodes(before: Option<NodeId>, after: Option<NodeId>) -> impl Iterator<Item = NodeId> {
     before
         .into_iter()

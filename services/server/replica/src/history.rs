@@ -1,9 +1,9 @@
 //! Stores the ledger's events in the background, and finds them by subject, such as an address or a
 //! pod.
 //!
-//! The raft thread passes the applied event groups to a [`Feeder`] in order. A separate thread
-//! encodes and stores them. Any thread can query them through a [`Reader`], whose results are
-//! complete up to the requested revision.
+//! The raft thread passes the events of each applied revision to a [`Feeder`], in order. A separate
+//! thread encodes and stores them. Any thread can query them through a [`Reader`], whose results
+//! are complete up to the requested revision.
 
 mod corrections;
 mod feeder;

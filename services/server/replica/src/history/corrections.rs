@@ -7,15 +7,15 @@ use berth_domain::id::Revision;
 use berth_domain::row::ClockStep;
 use std::ops::Range;
 
-/// If a clock is changed after running for less than this (ten minutes), it was probably wrong from
-/// the start, as it often is right after a boot.
+/// If a clock is changed after running for less than this (ten minutes), we assume that it was
+/// wrong before the change. Clocks are often wrong right after a boot.
 const LIKELY_WRONG_MS: u64 = 600_000;
-/// If a clock jumps after running for at least this long (a day), its earlier times are trusted. A
-/// forward jump is then taken to be a pause of the machine.
+/// If a clock jumps after running for at least this long (a day), we trust the times that it gave
+/// before the jump. A forward jump is then assumed to mean that the machine was paused.
 const SURELY_RIGHT_MS: u64 = 86_400_000;
 
-/// The corrections for all known clock errors in the history. After they are applied, the likely
-/// times never decrease from one revision to the next.
+/// The corrections for all known clock errors in the history. With them applied, an event's most
+/// likely time is never earlier than that of the previous event.
 #[derive(Clone, Debug, Default)]
 pub struct Corrections(pub(super) Vec<Correction>);
 
@@ -24,24 +24,25 @@ pub struct Corrections(pub(super) Vec<Correction>);
 pub struct Correction {
     /// The revisions of the events whose times are in doubt.
     pub revisions: Range<u64>,
-    /// The period during which it is uncertain which of these events had already happened.
+    /// The period of real time that is affected. For a moment within it, we cannot be sure which of
+    /// these events had already happened.
     pub doubt: Period,
-    /// How far the clock that dated these events differs from the clock that dated the other
-    /// events.
+    /// The difference between the clock that recorded these events and the clock that recorded the
+    /// other events.
     pub error_ms: u64,
     pub(super) rule: Rule,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Rule {
-    /// The leader observed its clock jump by `by_ms` after these events. If `is_likely` is true,
-    /// the old clock was probably wrong, and the events' times are shifted by that amount.
+    /// After these events, the leader saw its clock jump by `by_ms`. If `is_likely` is true, the
+    /// clock was probably wrong before the jump, so `by_ms` is added to the events' times.
     Shift { by_ms: i64, is_likely: bool },
-    /// The events have earlier timestamps than events that preceded them. They really happened
-    /// within this period.
+    /// These events have timestamps that are too early: earlier than those of preceding events.
+    /// They really happened within this period.
     After(Period),
-    /// The events have later timestamps than events that followed them. They really happened within
-    /// this period.
+    /// These events have timestamps that are too late: later than those of subsequent events. They
+    /// really happened within this period.
     Before(Period),
 }
 
@@ -54,8 +55,9 @@ pub(super) struct Estimate {
 }
 
 impl Corrections {
-    /// Computes the corrections for the clock jumps that leaders have recorded, oldest first.
-    /// Within one raft term, the leader's latest clock setting is assumed to be right.
+    /// Computes the corrections for the clock jumps that leaders have recorded, oldest first. If a
+    /// leader's clock jumped several times in one raft term, the time after the last jump is
+    /// assumed to be right.
     pub(super) fn of_steps(steps: &[ClockStep]) -> Self {
         let mut shifts = Vec::new();
         let mut by_ms = 0_i64;
@@ -126,7 +128,7 @@ impl Corrections {
         time
     }
 
-    /// Returns the corrections whose period of uncertainty overlaps `period`.
+    /// Returns the corrections for the clock errors that affect any part of `period`.
     pub fn during(&self, period: Period) -> impl Iterator<Item = &Correction> {
         self.0.iter().filter(move |correction| {
             correction.doubt.from_wall_ms <= period.until_wall_ms
@@ -134,12 +136,12 @@ impl Corrections {
         })
     }
 
-    /// Widens a period so that it includes the stored timestamps of all events that may really have
-    /// happened during it.
+    /// Widens a period to allow for known clock errors. If an event may really have happened during
+    /// `period`, its stored timestamp lies within the result.
     pub(super) fn widen(&self, mut period: Period) -> Period {
         loop {
-            // Add a margin, because the bounds of an uncertain period come from different clock
-            // readings than the events' timestamps.
+            // Add a margin. The bounds of the period that a clock error affects were not read from
+            // the clock at the same moments as the events' timestamps.
             let doubts = self.during(period).map(|correction| Period {
                 from_wall_ms: correction
                     .doubt

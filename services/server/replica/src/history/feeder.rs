@@ -18,7 +18,8 @@ pub enum Message {
     },
     /// The replica installed a snapshot, which moved the ledger to this position.
     Restored(Place),
-    /// Event groups fetched from another replica, to fill a gap in the history.
+    /// Events that were fetched from another replica, because this replica's history is missing
+    /// them.
     Fetched(Batch),
     /// The writer should stop. No more messages follow.
     End,
@@ -47,8 +48,8 @@ impl Feeder {
         self.hand_over(Message::Applied { index, groups });
     }
 
-    /// Reports that a snapshot has moved the ledger to `place`. The events that the snapshot
-    /// skipped must be fetched from other replicas.
+    /// Reports that the ledger was replaced by a snapshot, and is now at `place`. The snapshot
+    /// contains no events, so the events in between must be fetched from other replicas.
     pub fn restored(&self, place: Place) {
         self.hand_over(Message::Restored(place));
     }

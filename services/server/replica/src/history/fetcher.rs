@@ -1,5 +1,5 @@
-//! The thread that fills gaps in the history. It fetches the missing event groups from other
-//! replicas and decodes them, staying one batch ahead of the writer.
+//! The thread that fills gaps in the history. It fetches the missing events from other replicas,
+//! and decodes them. While the writer stores one batch, this thread already fetches the next.
 
 use super::feeder::Feeder;
 use super::writer::{bare, give_way};
@@ -20,8 +20,8 @@ pub struct Fetched {
     /// Pairs of revision and encoded event group, starting at the requested revision. Empty if the
     /// sender lacks those revisions too.
     pub groups: Vec<(u64, Bytes)>,
-    /// The oldest revision that any replica still has, or 0 if retention has deleted none of the
-    /// requested revisions.
+    /// If the first requested revisions have been deleted for their age, the oldest revision that
+    /// any replica still has. Otherwise 0.
     pub oldest: u64,
 }
 
@@ -42,15 +42,16 @@ pub trait Source: Send + 'static {
 pub struct Batch {
     /// The first revision of the gap.
     pub(super) first: u64,
-    /// The oldest revision that any replica still has, or 0 if retention has deleted none of the
-    /// requested revisions.
+    /// If the first requested revisions have been deleted for their age, the oldest revision that
+    /// any replica still has. Otherwise 0.
     pub(super) oldest: u64,
     /// The fetched records. An error here is fatal to the history.
     pub(super) records: Result<Vec<Record>, Error>,
 }
 
-/// Starts the fetching thread. For each gap sent to the returned channel, the thread passes one
-/// batch to the writer. It exits when the sender is dropped.
+/// Starts the thread that fetches missing history. Send it a gap through the returned channel, and
+/// it passes one batch of that gap's records to the writer. The thread exits when the sender is
+/// dropped.
 pub(super) fn start(mut source: Box<dyn Source>, feeder: Feeder) -> std::io::Result<Sender<Gap>> {
     let (sender, gaps) = mpsc::channel();
     std::thread::Builder::new()
@@ -73,8 +74,8 @@ fn run(source: &mut dyn Source, gaps: &Receiver<Gap>, feeder: &Feeder) {
             return;
         }
         if newest < gap.last {
-            // Prefetch the next batch. Errors are ignored here, because the fetch is retried and
-            // reported when the writer asks for that batch.
+            // Fetch the next batch in advance. Errors can be ignored here: when the writer asks for
+            // that batch, the fetch is repeated and any error is logged.
             ahead = fetch(source, newest + 1, gap.last).ok().flatten();
         }
     }

@@ -1,6 +1,8 @@
-//! Queries for holdings. A holding is a period during which a pod, claim, node or reservation held
-//! an address. Current holdings are read from the ledger, and past ones from the history event that
-//! ended them.
+//! Answers the question of who held an address, and when. Each result is a "holding": a period
+//! during which a pod, claim, node or reservation held the address.
+//!
+//! Current holdings are read from the ledger. A past holding is read from the history event that
+//! ended it.
 
 mod coverage;
 mod cursor;
@@ -28,8 +30,8 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 pub struct Page {
-    /// The holdings on this page. Those on deleted nodes or vSwitches have not been filtered by
-    /// name yet; the caller must do that.
+    /// The results on this page. The query's name filters have not been applied to deleted nodes
+    /// and vSwitches, whose names are no longer in the ledger. The caller must do that.
     pub holdings: Vec<Holding>,
     pub next: Option<Cursor>,
     /// The ledger revision at which the first page was read. All pages show that revision.
@@ -38,16 +40,16 @@ pub struct Page {
 }
 
 impl Reader {
-    /// Returns one page of the holdings that match `query`. `present` holds the page's cursor, and
-    /// the ledger data that was copied for it.
+    /// Returns one page of the holdings (who held which address, and when) that match `query`.
+    /// `present` contains the page's cursor, and the ledger data that was copied for this page.
     pub async fn holdings(&self, query: Arc<Query>, present: Present) -> Result<Page, Failure> {
         self.whole_from(present.revision).await?;
         let reader = self.clone();
         blocking(move || listing::page(&reader, &query, &present)).await
     }
 
-    /// Returns the parts of `period` for which the history is unreliable, because events were lost
-    /// before a recovery or were recorded with a wrong clock.
+    /// Returns the parts of `period` for which the history is unreliable. Either events were lost
+    /// in a disaster that the cluster was recovered from, or they were recorded with a wrong clock.
     pub async fn uncertain_times(&self, period: Period) -> Result<Vec<Gap>, Failure> {
         let reader = self.clone();
         let mut gaps = blocking(move || coverage::gaps(&reader, period)).await?;
@@ -55,8 +57,8 @@ impl Reader {
         Ok(gaps)
     }
 
-    /// Returns the holding of `address` that the event at `revision` ended. Returns `None` if that
-    /// event ended no such holding, or is no longer stored.
+    /// Returns who held `address` until the event at `revision`, and since when. Returns `None` if
+    /// that event did not take the address from its holder, or is no longer stored.
     pub async fn holding_ended_by(
         &self,
         revision: Revision,

@@ -1,30 +1,30 @@
-//! The position at which a listing of holdings continues. The page token contains the whole
-//! position, so any replica can serve the next page.
+//! The position at which a paged listing of address holders continues. The page token contains the
+//! whole position, so any replica can serve the next page.
 
 use crate::codec::hex;
 use berth_domain::id::Revision;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor {
-    /// The ledger revision at which the first page was read. All pages show the holdings as of this
+    /// The ledger revision at which the first page was read. All pages show the state as of this
     /// revision.
     pub(super) revision: Revision,
     pub(super) stage: Stage,
 }
 
-/// The stages of a listing of holdings, in the order in which they are processed.
+/// The stages of a listing of who held which address. They are processed in this order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Listing the holdings of reservations and nodes. The value is how many have already been
-    /// returned.
+    /// Listing the addresses held by reservations and by nodes. The value is how many results have
+    /// already been returned.
     Timeline(usize),
     /// Listing the pods and claims that still hold their addresses, starting at the address with
     /// this numeric value.
     Standing(u128),
     Ended {
         first_revision: u64,
-        /// A bitmap with one bit per queried address. A bit is set once the scan has passed the end
-        /// of that address's period.
+        /// A bitmap with one bit per queried address. Each address is queried for a period of time,
+        /// and its bit is set once the scan has reached events after that period.
         passed: Vec<u8>,
     },
 }

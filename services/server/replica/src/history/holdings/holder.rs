@@ -22,21 +22,22 @@ pub struct Holding {
     pub range: AddressRange,
     pub holder: Holder,
     pub from_wall_ms: u64,
-    /// True if the start of the holding is unknown. `from_wall_ms` is then the time of the oldest
-    /// event in the history.
+    /// True if it is unknown since when the address was held. `from_wall_ms` is then the time of
+    /// the oldest event in the history.
     pub began_earlier: bool,
     pub end: Option<Arc<End>>,
-    /// The period from the earliest possible start to the latest possible end. It is longer than
-    /// the holding only if a clock was wrong.
+    /// The period during which the address may have been held, from the earliest possible start to
+    /// the latest possible end. It differs from the recorded start and end only if a clock was
+    /// wrong.
     pub possible: Period,
-    /// The revision of the event that began the holding, or 0 if it is unknown.
+    /// The revision of the event that gave the address to this holder, or 0 if it is unknown.
     from_revision: Revision,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Holder {
     Pod(Arc<Allocation>, Option<Arc<Claim>>),
-    /// A claim that keeps its addresses while no pod uses them.
+    /// A claim (a reservation of static addresses) that keeps its addresses while no pod uses them.
     Claim(Arc<Claim>),
     Reservation {
         vswitch: VSwitchId,
@@ -45,7 +46,7 @@ pub enum Holder {
     Node(NodeId),
 }
 
-/// The history event that ended a holding of an address.
+/// The history event with which a holder lost its address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct End {
     pub revision: Revision,
@@ -75,8 +76,9 @@ impl End {
 }
 
 impl Holding {
-    /// Creates a holding with no end. Its start is the time recorded in a pod's allocation. For
-    /// other holders, the start is unknown, and `oldest_wall_ms` is used.
+    /// Creates a record that `holder` holds `address`, with no end time. For a pod, the start time
+    /// is taken from its allocation. For other holders, the start is not known yet, and
+    /// `oldest_wall_ms` is used.
     pub(super) fn new(address: IpAddr, holder: Holder, oldest_wall_ms: u64) -> Self {
         Self {
             range: single(address),
@@ -89,7 +91,8 @@ impl Holding {
         }
     }
 
-    /// Sets the holding's start and end from the events that began and ended it.
+    /// Sets the start and end times from the events with which the holder got the address and lost
+    /// it.
     pub(super) fn set_events(&mut self, began: Option<&End>, end: Option<Arc<End>>) {
         if let Some(began) = began {
             self.begin_at(began.wall_ms);
@@ -114,8 +117,9 @@ impl Holding {
                 Arc::make_mut(end).wall_ms = ended.likely_ms;
             }
             self.possible.until_wall_ms = ended.latest_ms;
-            // Keep the start from being after the end. That can happen if the node assigned the
-            // address without a leader, because the start time then comes from the node's clock.
+            // Make sure that the start is not after the end. A node can assign an address while the
+            // servers have no leader. The start time then comes from the node's clock, which may
+            // differ from the servers' clocks.
             self.from_wall_ms = self.from_wall_ms.min(ended.likely_ms);
         }
         self.possible.from_wall_ms = began.earliest_ms.min(self.from_wall_ms);
@@ -191,7 +195,8 @@ impl Holder {
         }
     }
 
-    /// Returns the Kubernetes owners of the pod, or for a claim those of its last pod.
+    /// Returns the Kubernetes owners of the pod. If the holder is a claim, returns the owners of
+    /// the last pod that used the claim.
     pub fn owners(&self) -> Option<&Owners> {
         match self {
             Self::Pod(row, _) => row.owners.as_ref(),
@@ -216,8 +221,9 @@ impl Holder {
         }
     }
 
-    /// Returns true if both describe the same holder. The rows may differ, because a repeated ADD
-    /// or a new policy changes a row without changing who holds the address.
+    /// Returns true if both values describe the same holder. Their ledger rows may still differ.
+    /// For example, a repeated ADD or a new policy changes a row without changing who holds the
+    /// address.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Pod(one, _), Self::Pod(other, _)) => {
@@ -231,12 +237,13 @@ impl Holder {
         }
     }
 
-    /// Returns the claim whose events must be read to find when the holding began, or `None` if the
-    /// holder's row has that time.
+    /// Returns the claim whose events must be read to find out when this holder got its address.
+    /// Returns `None` if the holder's ledger row already has that time.
     ///
-    /// This applies to a claim with no pod. It also applies to a pod whose claim is not tied to one
-    /// pod name, because that pod may have started as a migration's standby and received the
-    /// address later.
+    /// The events are needed in two cases:
+    /// - The holder is a claim that no pod uses.
+    /// - The holder is a pod whose claim is not tied to one pod name. Such a pod may have started
+    ///   as the standby in a migration, and received the address later.
     pub(super) fn dated_by(&self) -> Option<&ClaimName> {
         self.claim()
             .filter(|name| self.allocation().is_none() || name.pod().is_none())
@@ -265,8 +272,8 @@ impl Holder {
     }
 }
 
-/// Returns the addresses whose pod or claim changed in this event group, each with its old and new
-/// holder.
+/// Returns the addresses that got a different holder (pod or claim) in this revision's events. Each
+/// is returned with its old and its new holder.
 pub(super) fn handovers(group: &EventGroup) -> BTreeMap<IpAddr, Handover> {
     let claim = |wanted: ClaimId| {
         group.changes.iter().find_map(|change| match change {
@@ -292,9 +299,9 @@ pub(super) fn handovers(group: &EventGroup) -> BTreeMap<IpAddr, Handover> {
         if let Some(holder) = before {
             for address in holder.addresses() {
                 let one = all.entry(address.to_canonical()).or_default();
-                // One event group may change a row twice. If this holder was set by an earlier
-                // change in the group, it is only an intermediate state, so do not record it as the
-                // old holder.
+                // One revision may change the same row twice. If an earlier change in this revision
+                // set this holder, it was only an intermediate state. Do not record it as the old
+                // holder.
                 if one.after.take_if(|after| after.is_same(&holder)).is_none() {
                     one.before.get_or_insert_with(|| holder.clone());
                 }

@@ -51,15 +51,15 @@ pub(super) fn page(reader: &Reader, query: &Query, present: &Present) -> Result<
         next: listing.fill()?.map(|stage| Cursor { revision, stage }),
         holdings: listing.holdings,
         revision,
-        // Compute the gaps last, because retention may have deleted events while the page was being
-        // built.
+        // Look for periods of missing history last, because old events may have been deleted while
+        // the page was being built.
         gaps: coverage::gaps(reader, query.addresses.whole_period())?,
     })
 }
 
 impl<'a> Listing<'a> {
-    /// Fills the page with holdings, and returns the position at which the next page starts, or
-    /// `None` if the listing is complete.
+    /// Fills the page with results. Returns the position at which the next page starts, or `None`
+    /// if the listing is complete.
     fn fill(&mut self) -> Result<Option<Stage>, Failure> {
         let store = &self.reader.store;
         let until_wall_ms = self
@@ -115,8 +115,8 @@ impl<'a> Listing<'a> {
             None => return Ok(Stage::Timeline(count)),
         };
         all.extend(self.reported_nodes()?);
-        // Filter before counting. Otherwise, in a query that excludes nodes, a node added between
-        // two pages would shift the position in the cursor.
+        // Filter before counting, because the cursor stores that count. Otherwise a node added
+        // between two pages would shift the position, even in a query that excludes nodes.
         let query = self.query;
         let all = all.into_iter().filter(|one| query.admits(&one.holder));
         for (count, holding) in all.enumerate().skip(count) {
@@ -128,8 +128,9 @@ impl<'a> Listing<'a> {
         Ok(Stage::Standing(0))
     }
 
-    /// Returns holdings for the node addresses that only Kubernetes reports. No history event
-    /// mentions these addresses, so they count as held since the node was registered.
+    /// Returns results for the node addresses that Kubernetes reports but the ledger does not
+    /// store. No history event mentions these addresses, so a node is assumed to have held them
+    /// since it was registered.
     fn reported_nodes(&self) -> Result<Vec<Holding>, Failure> {
         let mut holdings = Vec::new();
         for &(at, node) in &self.present.reported_addresses {
@@ -172,8 +173,9 @@ impl<'a> Listing<'a> {
         Ok(present.rest.map_or(ended, Stage::Standing))
     }
 
-    /// Finds the addresses on this page whose holder has changed since the first page was read.
-    /// Maps each to its earlier holder, and to the last revision before the change.
+    /// Finds the addresses on this page whose holder has changed since the first page was read. All
+    /// pages must show the state at that time. Maps each such address to its earlier holder and to
+    /// the last revision before the change.
     fn changed_since_first_page(
         &self,
         first: u128,
@@ -241,19 +243,19 @@ impl<'a> Listing<'a> {
                     let period = self.stored(addresses.spans[place].period);
                     if addresses.is_indexed {
                         if !changes_address(&group, at) {
-                            // Skip an event that transfers a claim without changing the address.
-                            // `add` finds the holding that it ended by going back from the next
-                            // holding.
+                            // This event transferred a claim without changing the address's own
+                            // row, so skip it. The holder before the transfer is not lost: `add`
+                            // finds it by going back from the next holder.
                             continue;
                         }
-                        // Prefer the start time in the pod's allocation. If the node assigned the
-                        // address during an outage, the holding began before its event was
-                        // recorded.
+                        // Prefer the start time in the pod's allocation to the event's time. If the
+                        // node assigned the address while the servers were down, the event was only
+                        // recorded later.
                         let bound = handover.after.as_ref().and_then(Holder::bound_wall_ms);
                         if bound.unwrap_or(group.wall_time_ms) > period.until_wall_ms {
-                            // The scan is past this address's period, so stop looking for later
-                            // events. Keep watching the period itself, in case the clock was set
-                            // back.
+                            // The scan has passed the period for which this address is queried, so
+                            // stop looking for its later events. Still accept events with a time
+                            // inside that period, in case the clock was set back.
                             scan.set_last_wall_ms(place, period.until_wall_ms);
                             passed[place / 8] |= 1 << (place % 8);
                         } else {
@@ -275,8 +277,10 @@ impl<'a> Listing<'a> {
         Ok(None)
     }
 
-    /// Adds the holding that the address `at` had at `revision`. In a search by address, also adds
-    /// the earlier holdings that ended with the transfer of a claim.
+    /// Adds a result for the holder that the address `at` had at `revision`.
+    ///
+    /// In a search by address, the scan misses transfers from one claim to another. So if this
+    /// holder got the address through such a transfer, the earlier holders are added too.
     fn add(
         &mut self,
         at: IpAddr,
@@ -296,7 +300,8 @@ impl<'a> Listing<'a> {
                 self.push(holding);
             }
             // Transferring a claim that has no pod does not change the address's row, so a scan by
-            // address misses that event. Go back to the holding that the transfer ended.
+            // address misses that event. If this holder got the address that way, continue with the
+            // holder before the transfer.
             let is_missed =
                 |group: &EventGroup| self.query.addresses.is_indexed && !changes_address(group, at);
             let Some(transfer) = began.filter(is_missed) else {
@@ -323,8 +328,8 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// Starts a scan for the events that may begin or end a matching holding. It begins at the
-    /// start of the queried period, or at `from_wall_ms` if that is earlier.
+    /// Starts a scan for the events in which a matching holder may get or lose an address. The scan
+    /// begins at the start of the queried period, or at `from_wall_ms` if that is earlier.
     fn scan(
         &self,
         revisions: RangeInclusive<u64>,
@@ -333,9 +338,9 @@ impl<'a> Listing<'a> {
         let query = self.query;
         let store = &self.reader.store;
         if query.addresses.is_indexed {
-            // Skip addresses that were never in any of our subnets. Most addresses in a traffic log
-            // are on the internet, and each would otherwise be looked up in every index up to the
-            // present.
+            // Skip addresses that were never in any of our subnets. The queried addresses may come
+            // from a traffic log, in which most are on the internet. Each of those would otherwise
+            // be looked up in every index file up to the present.
             let in_subnets = match self
                 .reader
                 .timeline(self.present.revision, Some(self.deadline))?
@@ -417,7 +422,7 @@ impl<'a> Listing<'a> {
 }
 
 fn estimated_bytes(holding: &Holding) -> usize {
-    // Count each name three times, because the holding's workload and claim fields repeat it.
+    // Count each name three times, because the result repeats it in its workload and claim fields.
     let names = match &holding.holder {
         Holder::Reservation { owner, .. } => owner.as_str().len(),
         holder => holder.names().iter().map(|name| 3 * name.len()).sum(),

@@ -1,5 +1,5 @@
-//! Matches names against wildcard patterns, and determines a pod's workload from its owners or,
-//! failing that, from its name.
+//! Matches names against wildcard patterns, and determines a pod's workload. The workload is taken
+//! from the pod's owners. If no owners were recorded, it is guessed from the pod's name.
 
 use berth_domain::id::Owners;
 use berth_domain::workload::{cron_job_of, split};
@@ -50,8 +50,9 @@ impl Pattern {
         }
     }
 
-    /// Returns true if the pattern matches the workload or the direct owner that the pod's name
-    /// implies. A direct owner is, for example, a Deployment's ReplicaSet or a CronJob's Job.
+    /// Guesses the pod's workload and its direct owner from the pod's name, and returns true if the
+    /// pattern matches either. For example, the workload may be a Deployment, and the direct owner
+    /// its ReplicaSet.
     pub(super) fn admits_workload_of(&self, pod: &str) -> bool {
         if self.is_empty() {
             return true;
@@ -94,8 +95,8 @@ fn guessed_names(pod: &str) -> impl Iterator<Item = &str> {
     std::iter::once(workload).chain(owner.map(|(owner, _)| owner))
 }
 
-/// Returns the workload names that match a pod: those of its recorded owners, plus the implied
-/// ReplicaSet or CronJob that the record omits.
+/// Returns all names by which a workload filter can find this pod. These are the names of its
+/// recorded owners, plus the name of a ReplicaSet or CronJob that can be inferred from them.
 fn owner_names<'a>(pod: &'a str, owners: &'a Owners) -> impl Iterator<Item = &'a str> {
     let implied = match split(owners.workload()) {
         ("Deployment", _) => pod.rsplit_once('-').map(|(set, _)| set),
@@ -104,8 +105,9 @@ fn owner_names<'a>(pod: &'a str, owners: &'a Owners) -> impl Iterator<Item = &'a
     owners.iter().map(|owner| split(owner).1).chain(implied)
 }
 
-/// Returns the workload names under which a pod's events are indexed. A name that only extends
-/// another one, as a ReplicaSet's name extends its Deployment's, is left out.
+/// Returns the workload names under which a pod's events are indexed. If one name is another name
+/// plus a suffix, only the shorter one is returned. For example, a Deployment's name also stands
+/// for the names of its ReplicaSets.
 pub fn workload_stems<'a>(
     pod: &'a str,
     owners: Option<&'a Owners>,

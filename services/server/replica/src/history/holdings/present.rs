@@ -1,5 +1,5 @@
-//! Copies the data that one page of holdings needs out of the ledger, so that no reference to the
-//! ledger is kept while the history is read from disk.
+//! Copies data out of the ledger for one page of a query for who held which address. The ledger
+//! then does not have to stay borrowed while the history is read from disk.
 
 use super::cursor::{Cursor, Stage};
 use super::{Holder, Query};
@@ -72,8 +72,9 @@ impl Present {
         Ok(present)
     }
 
-    /// Adds the node addresses that Kubernetes reports and the ledger lacks. The ledger stores a
-    /// node's addresses only if other nodes route to it, and never stores its external addresses.
+    /// Adds the node addresses that Kubernetes reports but the ledger does not store. The ledger
+    /// stores a node's addresses only if other nodes route to that node. It never stores a node's
+    /// external addresses.
     pub fn add_reported_addresses(&mut self, addresses_of: impl Fn(&NodeName) -> Vec<IpAddr>) {
         for row in self.nodes.values() {
             for address in addresses_of(&row.name) {
@@ -116,16 +117,17 @@ impl Present {
         }
     }
 
-    /// Returns true if the holder matches the query, or must be examined anyway. In a search by
-    /// address, any claim may have been transferred from an earlier claim that does match (see
-    /// `Listing::add`).
+    /// Returns true if the holder matches the query, or must be examined even though it does not
+    /// match. In a search by address, every claim must be examined. Its address may have been
+    /// transferred from an earlier claim that does match (see `Listing::add`).
     pub(super) fn is_relevant(&self, query: &Query, holder: &Holder) -> bool {
         query.addresses.is_indexed && matches!(holder, Holder::Claim(_))
             || self.admits(query, holder)
     }
 
-    /// Returns true if the holder matches all of the query's filters. A deleted node or vSwitch
-    /// always passes, because its name is not in the ledger.
+    /// Returns true if the holder matches all of the query's filters. If the holder's node or
+    /// vSwitch has been deleted, the filter on that name is skipped, because the name is no longer
+    /// in the ledger.
     pub(super) fn admits(&self, query: &Query, holder: &Holder) -> bool {
         let node = holder.node().and_then(|id| self.nodes.get(&id));
         let vswitch = holder.vswitch().and_then(|id| self.vswitches.get(&id));
