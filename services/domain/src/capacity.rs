@@ -1,8 +1,8 @@
-//! Computes from an instance type's limits how many pods a node can run, and whether it may join a
-//! pool.
+//! Computes how many pods a node can run, and whether the node may join a pool. Both follow from
+//! the limits of its instance type.
 //!
 //! This module only does arithmetic. The limits come from the [`catalogue`] or from the cloud.
-//! Products use 64 bits, so they cannot overflow.
+//! Multiplications use 64 bits, so they cannot overflow.
 
 pub mod catalogue;
 pub mod near;
@@ -16,8 +16,8 @@ pub use obstacle::Obstacle;
 pub struct InstanceLimits {
     /// The number of ENIs, including the primary one (`EniQuantity`).
     pub enis: u32,
-    /// The number of ENIs including trunk members (`EniTotalQuantity`). A value that does not
-    /// exceed `enis`, such as 0, means that there are no trunk members.
+    /// The number of ENIs including trunk members (`EniTotalQuantity`). If this is 0, or otherwise
+    /// not greater than `enis`, the instance type supports no trunk members.
     pub total_enis: Option<u32>,
     /// The number of IPv4 addresses on each ENI, including its primary address
     /// (`EniPrivateIpAddressQuantity`).
@@ -100,9 +100,11 @@ pub struct Capacity {
     /// The total number of pods that the kubelet allows. Unless configured, it is the capacity in
     /// shared mode plus [`HOST_NETWORK_PODS`], which is the cloud's default in every mode.
     pub max_pods: u64,
-    /// How many host-network pods fit within `max_pods` besides `pods` and `rdma_pods`. No other
-    /// figure depends on it. Pods on trunk members also use up this allowance, because the cloud's
-    /// default does not include them.
+    /// How many host-network pods still fit within `max_pods` when `pods` and `rdma_pods` are fully
+    /// used. This number is only for information.
+    ///
+    /// Pods on trunk member ENIs must fit into this same allowance, because the cloud's default
+    /// `maxPods` does not count them.
     pub host_network_pods: u64,
     /// The number of addresses that can never be used, because `max_pods` is too low.
     pub stranded_addresses: u64,
@@ -204,8 +206,9 @@ impl InstanceLimits {
     pub fn trunk_members(&self) -> Option<u32> {
         match (self.can_trunk, self.total_enis) {
             (Some(false), _) => Some(0),
-            // The total leaves no room for members, even if the type supports trunks. An example in
-            // the API documentation has a total of 0.
+            // `EniTotalQuantity` leaves no room for member ENIs, so there are none, even if the
+            // type claims to support trunks. This can happen: an example in the API documentation
+            // has a total of 0.
             (_, Some(total)) if total <= self.enis => Some(0),
             // The trunk itself needs an ENI besides the node's primary one.
             (Some(true), Some(_)) if self.pod_enis() == 0 => Some(0),

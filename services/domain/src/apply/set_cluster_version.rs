@@ -1,5 +1,5 @@
-//! Raises the cluster version. The leader has already checked that every server supports the new
-//! version, which the ledger cannot do itself.
+//! Raises the cluster version. The ledger cannot check that every server supports the new version,
+//! so the leader has already done that.
 
 mod mapped;
 
@@ -41,8 +41,8 @@ pub(super) fn decide(context: &Context, command: &SetClusterVersion) -> Decided 
     })
 }
 
-/// Excludes the IPv6 addresses that a VPC reserves for itself, which could be assigned before
-/// cluster version 5. Those that are in use are not excluded.
+/// Excludes the IPv6 addresses that a VPC reserves for itself. Before cluster version 5, Berth
+/// could assign them to pods. If such an address is in use, it is not excluded.
 fn kept_by_the_cloud(context: &Context, changes: &mut Vec<Change>) {
     for entry in context.ledger.vswitches.iter() {
         // Use the vSwitch's updated row if this command has already changed it.

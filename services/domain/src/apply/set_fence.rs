@@ -1,5 +1,5 @@
-//! Changes a node's fencing state, such as the pods that it must block. The leader may repeat a
-//! proposal, so an outdated one has no effect.
+//! Changes a node's fencing state, such as the list of pods that the node must block. The leader
+//! may send the same proposal twice, so a proposal that is out of date has no effect.
 
 use super::{Context, Decided, Decision};
 use crate::command::{FenceChange, SetFence};

@@ -19,8 +19,8 @@ const TAGS_MAX: usize = 16;
 /// The prefixes that a user's ENI tag keys must not have. The cloud reserves the first three, and
 /// Berth reserves the last.
 const RESERVED: [&str; 4] = ["acs:", "aliyun", "http", "berth-"];
-/// The upper limit (one week) for the delays before unused addresses are returned. A longer delay
-/// would in effect mean never.
+/// The upper limit (one week) for `reclaim_after` and `reclaim_every`, which delay the return of
+/// unused addresses. With a longer delay, they would in effect never be returned.
 const RECLAIM_MAX_MS: u64 = 7 * 24 * 3_600_000;
 /// The maximum number of ENIs that a pool can mark as blocked. To drain more, remove the pool's
 /// nodes instead.
@@ -42,8 +42,8 @@ pub(super) fn decide(context: &Context, command: &SetNodePool) -> Decided {
         draining: command.draining.clone(),
         choice: command.choice,
         security_groups: match command.security_groups.as_slice() {
-            // An empty list is allowed only from cluster version 7 on. Older log entries with an
-            // empty list were refused, and must replay the same way.
+            // An empty list is allowed only from cluster version 7 on. Earlier versions refused it,
+            // and replaying their log entries must give the same result.
             [] if context.ledger.version() >= AUDIT => Vec::new(),
             groups => security_groups::sorted(groups)?,
         },
@@ -217,7 +217,7 @@ fn blocked(enis: &[EniId]) -> Result<Vec<EniId>, Refusal> {
 }
 
 /// Checks that the changed pool still suits its nodes. The mode must stay the same, because the
-/// nodes' capacity depends on it, and each node needs a vSwitch in its zone.
+/// nodes' capacity depends on it. The pool must also keep a vSwitch in each node's zone.
 fn check_nodes(context: &Context, before: &NodePool, after: &NodePool) -> Result<(), Refusal> {
     let nodes: Vec<_> = context.ledger.nodes_of(before.id).collect();
     if before.mode != after.mode && !nodes.is_empty() {

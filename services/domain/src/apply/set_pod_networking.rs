@@ -17,9 +17,9 @@ use std::sync::Arc;
 const RULES_MAX: usize = 256;
 /// The maximum number of vSwitches in a PodNetworking rule. It equals the limit for a node pool.
 const VSWITCHES_MAX: usize = 64;
-/// The shortest TTL that a PodNetworking rule may give its claims. Alibaba Cloud's Kubernetes
-/// service (ACK) has the same minimum. An evicted pod can be gone for minutes while its new node
-/// pulls the image.
+/// The shortest TTL that a PodNetworking rule may give its claims. The claim must survive while an
+/// evicted pod is rescheduled, which can take minutes if the new node has to pull the image.
+/// Alibaba Cloud's Kubernetes service (ACK) has the same minimum.
 const TTL_MIN_MS: u64 = 300_000;
 
 pub(super) fn decide(context: &Context, command: &SetPodNetworking) -> Decided {

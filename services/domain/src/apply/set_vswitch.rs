@@ -70,9 +70,9 @@ pub(super) fn replace(context: &Context, before: &Arc<VSwitch>, after: VSwitch) 
     let goes = |at: IpAddr| !after.contains(at) || after.excludes(at);
     let warm = warm::given_back(context, before, goes);
     check_use(context, before, &warm, goes)?;
-    // Quarantine reported addresses that this change stops excluding. A restore can bring back an
-    // exclusion that a running pod's address is in. Before cluster version 5, removing the
-    // exclusion made that address free.
+    // A restore can bring back an old exclusion that covers a running pod's address. If this change
+    // removes that exclusion, the address must be quarantined. Before cluster version 5, it became
+    // free instead.
     let was_excluded = |at| before.excludes(at) && context.ledger.version() >= MACHINES;
     let grown = lived_in(context, &after)
         .into_iter()
@@ -93,9 +93,11 @@ pub(super) fn replace(context: &Context, before: &Arc<VSwitch>, after: VSwitch) 
     })
 }
 
-/// Checks the new CIDR of one IP family. Unless `may_move` is set, it must contain the old CIDR or
-/// lie within it, so that pods keep their gateway and network prefix. A CIDR that moves loses all
-/// its addresses, so [`check_use`] allows that only while none is in use.
+/// Checks the new CIDR of one IP family. Normally it must contain the old CIDR or lie within it, so
+/// that pods keep their gateway and network prefix.
+///
+/// With `may_move`, any CIDR is accepted here. But the vSwitch then loses all its old addresses, so
+/// [`check_use`] allows the move only if none of them is in use.
 fn check_family(
     before: Option<&Subnet>,
     after: Option<&Subnet>,
@@ -151,9 +153,10 @@ fn check_overlap(context: &Context, after: &VSwitch) -> Result<(), Refusal> {
     }
 }
 
-/// Returns an error if the change removes an address that is or may be in use. `goes` returns true
-/// for the removed addresses. `warm` has the changes that free pre-allocated addresses in the same
-/// command.
+/// Returns an error if the change removes an address that is or may be in use.
+///
+/// The predicate `goes` selects the addresses that the change removes. `warm` lists the changes
+/// with which the same command frees pre-allocated addresses, so those do not count as in use.
 fn check_use(
     context: &Context,
     before: &VSwitch,

@@ -67,7 +67,8 @@ pub(super) fn check(
 }
 
 /// Returns true if the command only records addresses that a pod already uses. Such commands are
-/// exempt from limits, because a refused address could be assigned a second time.
+/// exempt from limits. If one were refused, the ledger would treat the address as free, and could
+/// assign it a second time.
 fn reports_what_exists(command: &Command) -> bool {
     match command {
         Command::BindLent(lent) => lent.given_wall_ms.is_some(),

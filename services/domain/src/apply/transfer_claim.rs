@@ -62,8 +62,8 @@ fn held(claim: &Claim, key: &AttachmentKey) -> Refusal {
     }
 }
 
-/// Releases the allocation that uses the claim, and keeps the addresses for the claim. A tombstone
-/// ensures that a repeat of that allocation's ADD is refused.
+/// Releases the allocation that uses the claim, and keeps the addresses for the claim. It also
+/// records the sandbox as deleted, so that a repeat of its ADD is refused.
 fn end_holder(context: &Context, key: &Arc<AttachmentKey>) -> Vec<Change> {
     let mut changes = Vec::new();
     if let Some(holder) = context.ledger.allocation(key) {

@@ -7,9 +7,12 @@ use crate::row::{AddressState, Change, VSwitch};
 use crate::version::MACHINES;
 use std::net::IpAddr;
 
-/// Returns the changes that free the vSwitch's pre-allocated addresses for which `goes` is true. It
-/// skips addresses on a managed ENI, which a cloud job must remove, and those lent to an agent,
-/// which a pod may use by now. Before cluster version 5, it frees none.
+/// Returns the changes that free the vSwitch's pre-allocated addresses that match the predicate
+/// `goes`. Before cluster version 5, it frees nothing.
+///
+/// Two kinds of addresses are skipped:
+/// - those on an ENI that Berth manages, because only a cloud job can remove them, and
+/// - those lent to an agent, because a pod may be using them by now.
 pub(super) fn given_back(
     context: &Context,
     vswitch: &VSwitch,

@@ -1,5 +1,6 @@
-//! Withholds addresses that an unknown host or pod uses, by marking them as foreign. This does not
-//! apply to cloud vSwitches, where the comparison with the cloud detects such addresses.
+//! Marks addresses as foreign (used by an unknown host or pod), so that they are not assigned. This
+//! command skips cloud vSwitches. There, Berth finds such addresses by comparing the ledger with
+//! the cloud.
 
 use super::{Context, Decided, Decision, given};
 use crate::command::Withhold;
@@ -18,8 +19,8 @@ pub(super) fn decide(context: &Context, command: &Withhold) -> Decided {
     Ok(Decision { changes, outcome })
 }
 
-/// Returns true if the address was withheld because something unknown uses it. An import may then
-/// assign it to the pod that turns out to be that user.
+/// Returns true if the address was withheld because an unknown host or pod uses it. If that turns
+/// out to be a pod that is being imported, the import may assign the address to it.
 pub(super) fn is_withheld(context: &Context, vswitch: &VSwitch, address: IpAddr) -> bool {
     context.ledger.version() >= AUDIT
         && vswitch.cloud.is_none()

@@ -1,9 +1,9 @@
 //! A built-in table of instance types and their limits, for use without calling the cloud.
 //!
-//! The numbers come from Alibaba Cloud's pages on instance families, and from published
-//! DescribeInstanceTypes responses. The pages do not mention trunks, so trunk limits are included
-//! only where a response was found. No number is derived from a type's size or family, because no
-//! such pattern holds for all families.
+//! The numbers come from Alibaba Cloud's documentation of instance families, and from published
+//! DescribeInstanceTypes responses. The documentation does not mention trunks, so trunk limits are
+//! included only for types with a published response. No number is guessed from a type's size or
+//! family, because no such pattern holds for all families.
 
 use super::{InstanceLimits, near};
 

@@ -27,7 +27,7 @@ pub struct Short {
     pub why: Option<String>,
 }
 
-/// How much work it takes to obtain a requested address. Earlier variants are preferred.
+/// How much work it takes to obtain a requested address. The variants are in order of preference.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Effort {
     OwnCooling,
@@ -52,12 +52,14 @@ pub fn free_sets(
     )
 }
 
-/// Adds an address of each missing IP family to every set, and returns all sets concatenated, with
-/// IPv4 first in each.
+/// Completes each of `sets` so that it has one address of each IP family. Returns all sets
+/// concatenated, with IPv4 first in each.
 ///
-/// If `ranges` covers a family, its addresses come from those ranges, in order. Within the ranges,
-/// pre-allocated addresses and those in `own_cooling` (recently released by the same claims) count
-/// as available, because the leader can take them back.
+/// If `ranges` has entries for a family, that family's addresses come from those ranges, in order.
+/// Two more kinds of addresses in the ranges then count as available, because the leader can take
+/// them back:
+/// - pre-allocated addresses, and
+/// - those in `own_cooling`, which the same claims released recently.
 pub fn complete_sets(
     ledger: &Ledger,
     vswitch: &VSwitch,
@@ -94,9 +96,9 @@ pub fn complete_sets(
         let found = sets.iter().filter(|set| !lacks(set)).count();
         if found < sets.len() {
             let others = listed(ranges, family).filter(|at| !taken.contains(at));
-            // Choose which unavailable address to explain. Prefer a recently released one, which
-            // will soon be free. Avoid one that belongs to a claim, which is probably another slot
-            // of the same template.
+            // There are too few addresses, so pick an unavailable one to explain in the error.
+            // Prefer a recently released address, which will soon be free. Avoid an address that
+            // belongs to a claim, because that claim is probably from the same template.
             let best = others.min_by_key(|at| {
                 (
                     ledger.phase(*at) != Phase::Cooling,

@@ -13,8 +13,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Replaces all IPv4-mapped addresses that can be replaced. The others stay, which is harmless.
-/// That happens if no IPv6 address is free, or if an ENI or a cloud job has the address.
+/// Replaces IPv4-mapped addresses with real IPv6 addresses, wherever possible.
+///
+/// An address stays as it is if no IPv6 address is free, or if it is on an ENI or in a cloud job.
+/// Leaving it does no harm.
 pub(super) fn mend(context: &Context, changes: &mut Vec<Change>) {
     let ledger = context.ledger;
     let exclusions = |row| exclusions(context, row);
@@ -130,8 +132,8 @@ fn of_allocation(context: &Context, changes: &mut Vec<Change>, row: &Arc<Allocat
     );
 }
 
-/// Gives the new address `state`. If the IPv4-mapped address still has that state, it is released
-/// and starts its cooling period.
+/// Sets the address `new` to `state`. If the IPv4-mapped address that it replaces is in that same
+/// state, the old address is released and starts its cooling period.
 fn swap(
     context: &Context,
     changes: &mut Vec<Change>,
@@ -150,9 +152,9 @@ fn swap(
     changes.push(Change::address(vswitch, new, before, Some(state)));
 }
 
-/// Returns the change that rewrites a vSwitch's IPv4-mapped exclusions as plain IPv4 ranges. The
-/// mapped form did not stop explicit requests for such an address. If an excluded address is in
-/// use, the exclusions stay unchanged.
+/// Returns the change that rewrites a vSwitch's IPv4-mapped exclusions as plain IPv4 ranges. An
+/// exclusion in the mapped form did not stop a caller from requesting the plain IPv4 address. If an
+/// excluded address is in use, the exclusions stay unchanged.
 fn exclusions(context: &Context, row: &Arc<VSwitch>) -> Option<Change> {
     let span = |range: &AddressRange| (number(range.first), number(range.last));
     let plain = |range| {
