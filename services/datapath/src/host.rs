@@ -29,8 +29,10 @@ use rules::LegacyTables;
 /// the kernel sends no notification.
 const AGE_MAX: Duration = Duration::from_secs(60);
 
-/// A cached view of the network namespace in which its calling threads run. Each part has its own
-/// lock, so a slow read of netfilter rules does not delay a read of the interfaces.
+/// A cached view of one network namespace. All threads that use it must run in that namespace.
+///
+/// Each cached part has its own lock, so a slow read of netfilter rules does not delay a read of
+/// the interfaces.
 #[derive(Debug)]
 pub struct Host {
     pub monitor: Monitor,
@@ -100,7 +102,7 @@ impl Host {
             .get(versions.into_iter().sum(), || NodeNetworks::read(self))
     }
 
-    /// Returns the MAC addresses of those `changed` interfaces that could be ENIs.
+    /// Returns the MAC addresses of the interfaces in `changed` that could be ENIs.
     pub fn cards(&self, changed: &ChangedLinks) -> Result<BTreeSet<Mac>, Error> {
         let mut kernel = Kernel::open()?;
         let mut links = Vec::new();
@@ -120,9 +122,11 @@ impl Host {
 }
 
 impl<T> Cached<T> {
-    /// Returns the cached value if it is at least at `version` and is not too old, and otherwise
-    /// calls `read`. If `version` is `None`, change notifications are unavailable, so the value is
-    /// always read again.
+    /// Returns the cached value if it is still valid, and otherwise calls `read` to refresh it.
+    ///
+    /// `version` counts the changes that the kernel has reported. The value is valid if it was read
+    /// at this version or later, and is not too old. If `version` is `None`, notifications are
+    /// unavailable, so the value is always read again.
     fn get<E>(
         &self,
         version: Option<u64>,

@@ -1,5 +1,5 @@
-//! Detects other programs on the node that try to use a BGP session with the same router and local
-//! address as Berth. The design is described in the `OVERVIEW.md` of `services/bgp`.
+//! Detects other programs on the node that try to open a BGP session with the same router and the
+//! same local address as Berth. The design is described in the `OVERVIEW.md` of `services/bgp`.
 
 mod source;
 mod table;
@@ -22,8 +22,8 @@ use table::{Seen, id};
 /// disciplines.
 pub const OWN_PRIORITY: u32 = 0xbe57_0006;
 const BGP_PORT: u16 = 179;
-/// How often the list of sockets that listen on the BGP port is read again, and the nftables table
-/// is repaired.
+/// How often to repair the nftables table, and to refresh the list of sockets that listen on the
+/// BGP port.
 const REFRESH_EVERY: Duration = Duration::from_secs(2);
 
 /// A pair of a local address and a BGP router. A router accepts only one session for each such
@@ -108,15 +108,17 @@ impl SpeakerWatch {
         }
     }
 
-    /// Returns true if another program is exchanging BGP messages with the router, or did so within
-    /// the usual BGP restart time.
+    /// Returns true if another program is exchanging BGP messages with the router. This stays true
+    /// after that program's last packet, for a little longer than the usual BGP restart time of 120
+    /// s.
     pub fn has_speaker(&mut self, peering: Peering) -> bool {
         self.has(Seen::Speaking, peering)
     }
 
-    /// Returns true if another program has just started to connect to the router. Its first SYN is
-    /// dropped, so if Berth closes its own session within a second, the router never sees two
-    /// connections.
+    /// Returns true if another program has just started to connect to the router.
+    ///
+    /// Berth drops that program's first SYN, which TCP retransmits after a second. If Berth closes
+    /// its own session within that second, the router never sees two connections.
     pub fn has_dialer(&mut self, peering: Peering) -> bool {
         self.has(Seen::Dialing, peering)
     }
@@ -181,8 +183,9 @@ impl SpeakerWatch {
         self.table.write(filled)
     }
 
-    /// Fills the sets of a new table with the old table's elements, and with other programs'
-    /// sessions that were established while no rule was recording them.
+    /// Fills the sets of a new table, so that it starts with the BGP connections that are already
+    /// known. These are the old table's elements, and any session that another program established
+    /// while no table was recording.
     fn with_elements(&mut self, mut table: Table) -> Table {
         let sockets = Vec::from_iter(
             self.peerings

@@ -1,8 +1,8 @@
 //! Distinguishes frames that only cross one of the node's bridges from packets that the node
 //! routes. This module does no I/O.
 //!
-//! With `br_netfilter`, both kinds pass through the same netfilter hooks, with the bridge as their
-//! interface and with the packet type `host`.
+//! The two kinds look alike if the kernel module `br_netfilter` is active. Both then pass through
+//! the same netfilter hooks, with the bridge as their interface and with the packet type `host`.
 
 use std::collections::BTreeMap;
 

@@ -15,8 +15,8 @@ use tracing::warn;
 use super::locked;
 use crate::kernel::monitor::{HostChanges, RuleFilter, Source, drain, is_pods_route};
 
-/// The kinds of kernel notification. The index of each is its key in the epoll instance. Higher
-/// keys belong to the pods' network namespaces.
+/// The kinds of kernel notification. Each kind's index in this array is also its key in the epoll
+/// instance. Higher keys are used for the pods' network namespaces.
 const SOURCES: [Source; 4] = [
     Source::Links,
     Source::Routing,
@@ -43,8 +43,8 @@ pub enum Topic {
 
 type Listener = Box<dyn Fn(&HostChanges) + Send>;
 
-/// Receives the kernel's change notifications for the network namespace in which its calling
-/// threads run.
+/// Receives the kernel's change notifications for one network namespace. All threads that use it
+/// must run in that namespace.
 pub struct Monitor {
     epoll: OwnedFd,
     /// One lazily opened subscription for each kind of notification. It holds `None` if the kernel

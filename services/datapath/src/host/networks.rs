@@ -16,7 +16,8 @@ pub struct NodeNetworks {
     pub(crate) all: Vec<Network>,
     /// The gateways of the node's default routes.
     pub(crate) routers: Vec<IpAddr>,
-    /// The MAC addresses that this node uses on its LANs. Other nodes recognise it by them.
+    /// The MAC addresses that this node uses on its LANs. Other nodes use them to recognise this
+    /// node in their neighbour caches.
     pub macs: Vec<Mac>,
     /// The node's bridges that connect to other machines.
     pub(crate) bridges: Bridges,
@@ -76,8 +77,10 @@ impl NodeNetworks {
         })
     }
 
-    /// Returns the name of the interface whose network contains `subnet`. A private interface with
-    /// exactly this subnet is ignored, because it is the bridge of the node's previous CNI plugin.
+    /// Returns the name of the interface whose network contains `subnet`.
+    ///
+    /// An interface is ignored if it is private to the node and its network is exactly `subnet`.
+    /// Such an interface is the bridge of the node's previous CNI plugin.
     pub fn link_of(&self, subnet: IpNet) -> Option<&str> {
         let holders = self.all.iter().filter(|own| {
             own.address.contains(&subnet)
@@ -105,9 +108,11 @@ impl NodeNetworks {
     }
 }
 
-/// Returns the MAC addresses of the network cards that have an IP address, and of bonded cards,
-/// which may send with their own MAC. Pod interfaces and ENIs have no IP address, so adding or
-/// removing them does not change the result.
+/// Returns the MAC addresses of the network cards that have an IP address. The members of a bond
+/// are included too, because they may send with their own MAC address.
+///
+/// Pod interfaces and ENIs have no IP address, so adding or removing them does not change the
+/// result.
 fn macs(networks: &[Network], links: &[Link]) -> Vec<Mac> {
     let is_on_lan = |link: &&Link| {
         let is_its = |own: &Network| own.kind != LinkKind::Private && own.link == link.name;

@@ -28,8 +28,8 @@ const FLANNEL_FILE: &str = "/run/flannel/subnet.env";
 const FLANNEL_KEYS: [&str; 2] = ["FLANNEL_NETWORK", "FLANNEL_IPV6_NETWORK"];
 /// The usual prefix lengths of a cluster's pod range, for IPv4 and for IPv6.
 const USUAL_LENGTHS: [u8; 2] = [16, 48];
-/// The shortest prefix that can be a plugin's range. Anything shorter is taken to be a default
-/// route, or one half of a split default route.
+/// The shortest prefix length that another CNI plugin's range can have. A route with a shorter
+/// prefix is taken to be a default route, or one half of a split default route.
 const LENGTH_MIN: u8 = 8;
 
 /// The address ranges of another CNI plugin, each with a description of where it was found.
@@ -43,9 +43,12 @@ impl OtherPlugin {
         Ok(host.links()?.iter().any(is_plugins))
     }
 
-    /// Collects the other plugin's ranges from its interfaces, its routes and Flannel's file.
-    /// Calico's blackhole routes and unencapsulated routes look like those of any other program, so
-    /// they count only if they lie inside Berth's `subnets`.
+    /// Collects the address ranges of another CNI plugin from the plugin's interfaces, its routes,
+    /// and Flannel's file.
+    ///
+    /// Some of Calico's routes cannot be told apart from other programs' routes: its blackhole
+    /// routes, and its routes without encapsulation. So such routes count only if they lie inside
+    /// Berth's `subnets`.
     pub fn read(host: &Host, subnets: &[IpNet]) -> Result<Self, Error> {
         let links = host.links()?;
         let theirs = links.iter().filter(|link| is_plugins(link));
@@ -109,9 +112,11 @@ impl OtherPlugin {
         Some(format!("{range} {place}"))
     }
 
-    /// Describes one of the other plugin's ranges that `cidrs` does not cover. A range is ignored
-    /// if Berth has no subnet of its IP family, because the two networks cannot exchange traffic in
-    /// that family.
+    /// Looks for a range of the other CNI plugin that `cidrs` does not cover, and returns a
+    /// description of it.
+    ///
+    /// A range is ignored if none of Berth's `subnets` has its IP family, because the two networks
+    /// cannot exchange traffic in that family.
     pub fn outside(&self, cidrs: &[IpNet], subnets: &[IpNet]) -> Option<String> {
         let cidrs = IpNet::aggregate(&cidrs.to_vec());
         let (range, place) = self.0.iter().find(|(range, _)| {
@@ -121,9 +126,11 @@ impl OtherPlugin {
         Some(format!("{range} {place}"))
     }
 
-    /// Estimates the other plugin's cluster-wide ranges, because the kernel shows only the blocks
-    /// of individual nodes. Each block is widened to the usual prefix length, but never so far that
-    /// it overlaps `services`.
+    /// Estimates the cluster-wide pod ranges of the other CNI plugin. An estimate is needed because
+    /// the kernel shows only the blocks of individual nodes.
+    ///
+    /// Each block is widened to the usual size of a pod range, but never so far that it overlaps
+    /// the Service ranges in `services`.
     pub fn cidrs(&self, services: &[IpNet]) -> Vec<IpNet> {
         let whole = self.0.iter().map(|(range, place)| {
             if place.ends_with(FLANNEL_FILE) {

@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Work that a change triggers must wait for this multiple of its own CPU time, so it uses at most
-/// a tenth of a core.
+/// After a run, a task must wait at least this many times as long as the CPU time that it used. So
+/// even if changes keep triggering the task, it uses at most a tenth of a core.
 const REST_FACTOR: u32 = 10;
-/// Periodic polling waits for this multiple of its own CPU time, so it uses a fiftieth of a core.
-/// The wait is capped at `PAUSE_MAX`.
+/// If nothing changes, a task polls again after this many times the CPU time of its last run. So
+/// polling uses a fiftieth of a core. The wait is capped at `PAUSE_MAX`.
 const PAUSE_FACTOR: u32 = 50;
-/// The longest wait between two polls, unless the work would then use more than a tenth of a core.
+/// The longest wait between two polls. It is exceeded only if polling this often would use more
+/// than a tenth of a core.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Tracks the CPU cost of one repeated task, and computes how long to wait before running it again.

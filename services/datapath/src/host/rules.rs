@@ -1,6 +1,8 @@
 //! Reads the netfilter rules of other programs, from both nftables and iptables-legacy, and
-//! converts them to the common types in `model`. A chain is read only on request, because
-//! kube-proxy has a chain for every endpoint.
+//! converts them to the common types in `model`.
+//!
+//! A chain is read only on request. Reading all chains would be slow, because kube-proxy has one
+//! for every endpoint.
 
 pub mod evaluate;
 pub mod expressions;
@@ -40,7 +42,8 @@ pub trait Lookups {
     }
 }
 
-/// Selects what a rule reader does in addition to reading chains and verdict maps.
+/// Selects how much a rule reader reads, and whether it watches for later changes. Chains and
+/// verdict maps are always read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
     /// Do not read sets, because a set may be an arbitrarily long blocklist.
@@ -127,8 +130,8 @@ impl RuleReader<'_> {
             monitor.rule_filter().bases.clone_from(&chains);
             io::Result::Ok(chains)
         })?;
-        // Drop cached chains whose table no longer exists. The kernel sends no notification when it
-        // deletes a table because its owning process has exited.
+        // Leave out cached chains whose table no longer exists. If a table is owned by a process,
+        // the kernel deletes it when that process exits, and sends no notification.
         let tables = self.nftables.foreign_tables()?;
         let active = chains.iter().filter(|chain| tables.contains(&chain.table));
         Ok(active

@@ -111,8 +111,10 @@ impl Tables {
         self.change_to(kernel, &wanted)
     }
 
-    /// Changes the kernel's rules and routes from `self` to `wanted`. The `throw` routes are added
-    /// first, so that a default route is never active without its exceptions.
+    /// Changes the kernel's rules and routes from `self` to `wanted`.
+    ///
+    /// `throw` routes exempt destinations from a table's default route. They are added first, so
+    /// that a default route is never active without its exemptions.
     fn change_to(&self, kernel: &mut Kernel, wanted: &Self) -> Result<(), Error> {
         let missing = || wanted.routes.difference(&self.routes);
         for route in missing().filter(|route| route.hops.is_empty()) {

@@ -7,9 +7,11 @@ use ipnet::IpNet;
 use crate::kernel::Kernel;
 use crate::{Settings, Uplink};
 
-/// Returns the source address for a BGP session with `router`. This is the node's own IP if that is
-/// on the interface to the router, and the kernel's choice otherwise. Returns `None` if there is no
-/// route to the router.
+/// Returns the source address for a BGP session with `router`, or `None` if there is no route to
+/// the router.
+///
+/// The node's own IP address is preferred if it is on the interface that leads to the router.
+/// Otherwise this returns the address that the kernel would choose.
 pub fn source_address(settings: &Settings, router: IpAddr) -> Option<IpAddr> {
     let mut kernel = Kernel::open().ok()?;
     // Connect a UDP socket to find out which source address the kernel would choose. This sends no
@@ -27,9 +29,12 @@ pub fn source_address(settings: &Settings, router: IpAddr) -> Option<IpAddr> {
     Some(choose(router, preferred, &own, &kernel.addresses().ok()?))
 }
 
-/// Returns the first of the node's `own` addresses that is suitable for reaching `router`, or else
-/// `preferred`. `preferred` is the kernel's choice, which for IPv6 is the newest address. `all`
-/// lists every local address with its interface index.
+/// Returns the first address in `own` that is suitable for reaching `router`, or `preferred` if
+/// none is.
+///
+/// `own` holds the node's primary addresses. `preferred` is the source address that the kernel
+/// would choose, which for IPv6 is the newest one. `all` lists every local address with its
+/// interface index.
 fn choose(router: IpAddr, preferred: IpAddr, own: &[IpAddr], all: &[(u32, IpNet)]) -> IpAddr {
     let find = |address: IpAddr| all.iter().filter(move |(_, net)| net.addr() == address);
     let fits = |(link, network): &&(u32, IpNet)| {

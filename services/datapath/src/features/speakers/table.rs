@@ -140,9 +140,9 @@ fn jumps(peering: &Peering) -> [Rule; 2] {
 fn others(is_ipv6: bool) -> Chain {
     let is_syn = || has_bits(FLAGS_OFFSET, SYN | ACK, SYN);
     let mut rules = vec![
-        // Drop the first SYN of another speaker, so that Berth can close its own session before TCP
-        // retransmits it. If the router refused that speaker's connection, the speaker would wait
-        // for minutes before retrying.
+        // Drop the first SYN of another BGP speaker. That gives Berth time to close its own session
+        // before TCP retransmits the SYN. Otherwise the router could refuse the second connection,
+        // and that speaker would wait for minutes before retrying.
         vec![
             is_syn(),
             !Seen::Dialing.has_it(is_ipv6),

@@ -39,8 +39,9 @@ pub enum Seen {
 pub struct Packets {
     fields: [Values; FIELDS],
     seen: Seen,
-    /// True if other packets of the same flow may have taken a different path through the rules. A
-    /// sample packet then does not show what happens to the rest.
+    /// True if the rules may treat the packets of one flow differently, for example because of a
+    /// rate limit. Sending a sample packet through netfilter then does not show what would happen
+    /// to the others.
     may_differ: bool,
 }
 
@@ -76,9 +77,10 @@ impl Packets {
         (!both.is_empty()).then(|| self.with(field, both))
     }
 
-    /// Removes `part` from this class, and returns `None` if nothing is left. The remainder can be
-    /// represented only if `part` differs in exactly one field. Otherwise the class is returned
-    /// unchanged.
+    /// Removes the packets in `part` from this class. Returns `None` if nothing is left.
+    ///
+    /// The remainder can be expressed as a class only if `part` differs from `self` in exactly one
+    /// field. If more fields differ, `self` is returned unchanged.
     fn without(mut self, part: &Self) -> Option<Self> {
         let mut differing = (0..FIELDS).filter(|at| self.fields[*at] != part.fields[*at]);
         let at = differing.next()?;
@@ -88,8 +90,8 @@ impl Packets {
         Some(self)
     }
 
-    /// Adjusts the class to how the packets appear at the hook of `base`. Returns `None` if none of
-    /// them reach that chain.
+    /// Adjusts the fields of these packets to how they appear at the netfilter hook of the chain
+    /// `base`. Returns `None` if none of the packets reach that chain.
     fn entering(mut self, base: &BaseChain) -> Option<Self> {
         if base.is_before_conntrack() {
             self = self.with(Field::State, Values::of([INVALID]));
@@ -102,8 +104,8 @@ impl Packets {
             Hook::Prerouting => Some(self.with(Field::OutLink, no_link)),
             Hook::Input | Hook::Forward | Hook::Output => Some(self),
             Hook::Postrouting | Hook::Egress => {
-                // Allow both a known and an unknown input interface. Whether it is still available
-                // here depends on the hook and on the kernel version.
+                // At these hooks, the packet's input interface may or may not still be known. That
+                // depends on the hook and on the kernel version, so allow for both cases.
                 let either = self.get(Field::InLink).union(&no_link);
                 self = self.with(Field::InLink, either);
                 if base.hook == Hook::Egress {
@@ -136,8 +138,9 @@ fn joined(some: Option<Packets>, others: Option<Packets>) -> Option<Packets> {
         })
 }
 
-/// Evaluates a base chain for `packets`, and returns the effects that they would miss by bypassing
-/// it. An empty result proves that bypassing the chain is safe.
+/// Evaluates a base chain for `packets`, and returns what the chain might do to them, such as
+/// dropping or marking them. Only effects that would be lost by bypassing the chain are included.
+/// So an empty result proves that bypassing the chain is safe.
 pub fn findings(
     base: &BaseChain,
     packets: Packets,
@@ -194,8 +197,9 @@ impl Walk<'_, '_> {
             let Some(found) = self.rule(name, rule, packets.clone()) else {
                 continue;
             };
-            // If only some packets of a flow match this rule, the remaining packets may differ from
-            // a sample too. A drop is exempt, because it is already reported by itself.
+            // If this rule may take only some packets of a flow, then the later rules also see only
+            // some of them. So a sample packet no longer represents the whole flow. This does not
+            // apply to a rule that drops packets, because the drop is reported anyway.
             packets.may_differ |= found.packets.may_differ && *found.verdict != Verdict::Drop;
             let mut rest = if found.is_certain {
                 packets.without(&found.packets)
@@ -227,9 +231,9 @@ impl Walk<'_, '_> {
         for step in rule {
             match step {
                 Step::Is(field, values) => packets = packets.narrowed(*field, values)?,
-                // The mark is unknown for packets that pass through the network stack. Packets that
-                // bypass it always have the mark 0, because any rule that sets their mark is
-                // reported as an effect.
+                // We do not know the mark of a packet that passes through the network stack. For
+                // packets that bypass the stack, we assume the mark 0. That is safe, because any
+                // rule that would set their mark is reported as an effect.
                 Step::Mark(_) if packets.seen != Seen::None => is_certain = false,
                 Step::Constant(true) | Step::Mark(true) => {}
                 Step::Constant(false) | Step::Mark(false) => return None,

@@ -105,9 +105,9 @@ impl Translation<'_> {
             }
             "fib" => self.store(number(1)?, Loaded::fib(number(2)?, number(3)?)),
             "exthdr" if number(1).is_none() => self.steps.push(Step::unknown("tcp option set")),
-            // Fast-path packets never have IPv6 extension headers, so a rule that reads one cannot
-            // match. If the "present" flag is set, the expression only tests for the header, and
-            // the next arm yields 0.
+            // Fast-path packets never have IPv6 extension headers, so a rule that reads such a
+            // header cannot match. With the "present" flag, the expression only tests whether the
+            // header exists. The next arm handles that case, and gives the result 0.
             "exthdr" if number(6)? == 0 && number(5)? == 0 => {
                 self.steps.push(Step::Constant(false))
             }
@@ -174,8 +174,9 @@ impl Translation<'_> {
             .retain(|at, earlier| at + earlier.bytes <= start);
         match loaded.filter(|loaded| (1..=16).contains(&loaded.bytes)) {
             Some(loaded) => drop(self.registers.insert(start, loaded)),
-            // An unknown load may fail, which ends the rule. So treat it as a condition that varies
-            // from packet to packet.
+            // We do not know what this expression loads. The load may also fail for some packets,
+            // which makes the rule not match. So treat it as a condition that varies from packet to
+            // packet.
             None => self.steps.push(Step::PerPacket),
         }
     }
@@ -243,9 +244,12 @@ impl Translation<'_> {
         Some(())
     }
 
-    /// Builds the conditions for looking up the key in `register` among a set's `elements`. The
-    /// fields of a concatenated key are tested separately. That does not ensure that they belong to
-    /// the same element, so the match is marked as uncertain.
+    /// Converts a set lookup into conditions. The lookup tests whether the key in `register` is
+    /// among `elements`.
+    ///
+    /// If the key is a concatenation of several fields, each field gets its own condition. A packet
+    /// could satisfy these conditions with values from different elements, so the match is marked
+    /// as uncertain.
     fn is_among(&mut self, register: u32, elements: &[ListedElement]) -> Rule {
         let Some(key_bytes) = elements.first().map(|one| one.first.len()) else {
             return vec![Step::Constant(false)];
