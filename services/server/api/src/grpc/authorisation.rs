@@ -23,8 +23,9 @@ pub enum Role {
     Admin,
     /// A caller with read-only access.
     Observer,
-    /// Another server replica. It has read access on the client listener, because it can read the
-    /// same data from its own disk, and `kubectl berth check` runs in its pod.
+    /// Another server replica. It has read access on the client listener, because
+    /// `kubectl berth check` runs in a server's pod. This reveals nothing new, since the replica
+    /// has the same data on its own disk.
     Member,
 }
 
@@ -36,8 +37,10 @@ pub struct Row {
     /// The roles that may call the method.
     pub who: &'static [Role],
     /// The time after which the call is aborted if it has no reply. For a streaming reply, this
-    /// only covers the start of the stream. `None` is for a request stream that is only answered
-    /// when it ends, and that may stay open indefinitely.
+    /// only covers the start of the stream.
+    ///
+    /// `None` means no timeout. It is for a stream of requests that may stay open indefinitely, and
+    /// only gets a reply when it ends.
     pub deadline: Option<Duration>,
 }
 
@@ -64,8 +67,9 @@ const ALLOCATE: Option<Duration> = Some(Duration::from_secs(121));
 const USUAL: Option<Duration> = Some(Duration::from_secs(10));
 /// The timeout for flow queries, which may have to wait twice for the slowest agent.
 const ASKS_AGENTS: Option<Duration> = Some(Duration::from_secs(30));
-/// The timeout for an address map. A map of a past time stops its search after 6 s, but cannot
-/// interrupt a step that covers 65,536 addresses.
+/// The timeout for a request for an address map. A map of a past time stops searching the history
+/// after 6 s. It can take longer, because it cannot interrupt a step of the search, which covers
+/// 65,536 addresses.
 const MAP: Option<Duration> = Some(Duration::from_secs(30));
 /// No timeout. A stream from one replica to another stays open for as long as both are running.
 const KEPT: Option<Duration> = None;
@@ -247,8 +251,8 @@ impl Row {
 // === impl Caller ===
 
 impl Caller {
-    /// Returns true if the caller may act for this node. A node may only act for itself, and every
-    /// other role for any node.
+    /// Returns true if the caller may act for this node. A node may only act for itself. Callers
+    /// with any other role may act for every node.
     pub(crate) fn speaks_for(&self, node: &str) -> bool {
         self.role != Role::Node || NodeName::said(&self.name).is_ok_and(|own| own.is_said(node))
     }

@@ -114,8 +114,8 @@ pub fn address(field: &'static str, text: &str) -> Decoded<IpAddr> {
     parse::address(text).map_err(|error| invalid(field, error))
 }
 
-/// Decodes a report that a host outside Berth uses an address, consisting of the address and the
-/// host's MAC.
+/// Decodes a report that a host unknown to Berth uses an address. The report contains that IP
+/// address and the host's MAC address.
 pub(crate) fn stranger(said: v1::Stranger) -> Decoded<Stranger> {
     let host = said.host.parse();
     Ok(Stranger {
@@ -186,8 +186,8 @@ pub fn subnet(fields: &SubnetFields<'_>) -> Decoded<Option<Subnet>> {
         ipv4,
     } = *fields;
     let other = if ipv4 { "ipv6" } else { "ipv4" };
-    // Only suggest the other family's field if there is one. A CNI network's settings have a single
-    // list for both families.
+    // The error messages below suggest using the field of the other IP family, so check that there
+    // is one. The settings of a CNI network have a single list for both families.
     let has_other = cidr_field.starts_with("ipv");
     if has_other && address(gateway_field, gateway).is_ok_and(|one| one.is_ipv4() != ipv4) {
         let reason = format!("{gateway} is of the wrong IP family; use {other}_gateway for it");
@@ -295,8 +295,11 @@ pub fn network_kind(text: &str) -> Decoded<NetworkKind> {
     }
 }
 
-/// Parses a vSwitch's fencing mode. The default and "cloud" both give `Manual`, which a vSwitch in
-/// a VPC treats as cloud fencing.
+/// Parses a vSwitch's fencing mode, which says how an old pod is cut off before its address is
+/// reused.
+///
+/// The empty string and "cloud" both give `Manual`. A vSwitch in a VPC treats `Manual` as fencing
+/// by the cloud.
 pub fn fencing(text: &str) -> Decoded<Fencing> {
     match text.trim().to_ascii_lowercase().as_str() {
         "" | "manual" | "cloud" => Ok(Fencing::Manual),
@@ -346,8 +349,8 @@ pub struct Change {
 }
 
 impl Change {
-    /// Returns a copy without the request ID, for a preparatory command. The ID must only be used
-    /// for the request's final command.
+    /// Returns a copy without the request ID, for a command that only prepares the request's main
+    /// command. The ID identifies retries, so only the main command may carry it.
     pub fn for_earlier_step(&self) -> Self {
         Self {
             request_id: RequestId::new("").expect("the empty id is valid"),

@@ -14,8 +14,10 @@ pub fn attachment(key: &AttachmentKey) -> v1::AttachmentKey {
     }
 }
 
-/// Returns those of an allocation's addresses that its pod really has. It skips IPv4-mapped IPv6
-/// addresses, which cluster versions 1 to 4 stored as a second address but no kernel accepted.
+/// Returns the addresses of an allocation that its pod really has.
+///
+/// This skips IPv4-mapped IPv6 addresses. Cluster versions 1 to 4 could store one as a pod's second
+/// address, but no kernel accepted it.
 pub(crate) fn told(addresses: &[IpAddr]) -> impl Iterator<Item = &IpAddr> {
     let is_one = |address: &&IpAddr| address.to_canonical() == **address;
     addresses.iter().filter(is_one)

@@ -2,8 +2,8 @@
 //! span, enforces the deadline and records metrics.
 //!
 //! ADD and DEL are handled here directly, because tonic's layers would cost more than the
-//! allocation itself. The nodes' watches of the network and of Services are also handled here. All
-//! other calls are passed to tonic.
+//! allocation itself. So are the streams on which nodes watch the pod network and Kubernetes
+//! Services. All other calls are passed to tonic.
 
 use super::authorisation::{self, Row};
 use super::limits::MESSAGE_BYTES_MAX;
@@ -54,13 +54,14 @@ pub struct Entry {
     pub allocator: Option<AllocatorService>,
     /// The low-priority threads that run expensive queries. Only set on the listener for clients.
     pub queries: Option<Queries>,
-    /// The stream from which nodes learn where addresses are. Only set on the listener for clients.
+    /// Serves the stream that tells each node on which node every pod address is. Only set on the
+    /// listener for clients.
     pub network: Option<Network>,
-    /// The stream from which nodes learn about Kubernetes Services. It runs on the thread of
+    /// Serves the stream that tells nodes about Kubernetes Services. It runs on the same thread as
     /// `network`. Only set on the listener for clients.
     pub services: Option<Services>,
-    /// The NetworkPolicy service, whose own thread handles the nodes' calls about policies. Only
-    /// set on the listener for clients.
+    /// The NetworkPolicy service. It has its own thread, which handles the nodes' calls about
+    /// policies. Only set on the listener for clients.
     pub policies: Option<NetworkPolicies>,
 }
 
@@ -124,10 +125,12 @@ impl Entry {
         }
     }
 
-    /// Called for the first call on a connection, to record the certificate of a node without an
-    /// agent. Such a node has no session that would reveal its certificate. Its CNI plugin opens a
-    /// new connection for each ADD, and STATUS calls reveal a renewed certificate even if no pods
-    /// start.
+    /// Records the certificate of a node that has no agent. Called for the first call on each
+    /// connection.
+    ///
+    /// Other nodes' certificates are recorded through their agent's session. Here we use the ADD
+    /// and STATUS calls of the CNI plugin, which opens a new connection for each ADD. STATUS calls
+    /// let us see a renewed certificate even if no pods start.
     pub fn first_call(&self, caller: &Caller, method: &str) {
         if let Some(allocator) = &self.allocator
             && (method.starts_with(ALLOCATE) || method == STATUS)
@@ -138,8 +141,9 @@ impl Entry {
 }
 
 impl Call {
-    /// Checks the agent's ledger position against the history, and then starts the call. The check
-    /// runs to completion even if the caller disconnects, because it may start a recovery.
+    /// Checks that the agent has seen no changes that the ledger lacks, and then starts the call.
+    /// The check reads the history. It runs to completion even if the caller disconnects, because
+    /// it may start a recovery.
     async fn start_after_lookup(mut self, mut caller: Caller, request: Request<RecvStream>) {
         let method = self.row.method;
         if let Some(check) = &mut self.position
@@ -277,9 +281,11 @@ impl Call {
         protocol.send(body, stream).await
     }
 
-    /// Runs `work` until the earlier of the caller's deadline and the method's timeout, and records
-    /// the result in the metrics. If it fails, sends the error and returns `None`. Cancels the work
-    /// if the caller disconnects.
+    /// Runs `work` with a time limit, and records the result in the metrics. The limit is the
+    /// caller's deadline or the method's timeout, whichever comes first.
+    ///
+    /// If `work` fails, sends the error to the caller and returns `None`. Cancels `work` if the
+    /// caller disconnects.
     async fn run<T>(
         &mut self,
         work: Pin<&mut impl Future<Output = Result<T, Status>>>,

@@ -59,8 +59,8 @@ impl Facts for FactsService {
                 what: "report a real cluster's Kubernetes objects; use a certificate with the role operator".into(),
             }));
         }
-        // Confirm the leadership with a quorum first. If a deposed leader accepted the stream, the
-        // new leader would wait for the reports in vain.
+        // Confirm with a quorum that this replica is still the leader. If a former leader accepted
+        // the stream, the real leader would never get the operator's reports.
         self.reads.read(|_| ()).await?;
         let session = self.reads.facts().begin(begin)?;
         let source = Source {
@@ -96,8 +96,8 @@ impl Source {
     async fn next(&mut self) -> Result<Option<FactsAck>, Status> {
         let report = tokio::select! {
             report = self.reports.message() => report?,
-            // End the stream as soon as this replica loses the leadership. An operator may send
-            // nothing for half a minute, and would otherwise only notice then.
+            // End the stream as soon as this replica loses the leadership. Otherwise the operator
+            // would only notice with its next report, which can be half a minute later.
             failure = self.reads.deposed() => return Err(failure.into()),
         };
         let Some(report) = report else {

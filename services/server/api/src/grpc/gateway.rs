@@ -1,5 +1,5 @@
-//! Passes the console's HTTP calls to the same services as gRPC calls, with the same authorisation
-//! table.
+//! Passes the web console's HTTP calls to the gRPC services. They are checked against the same
+//! authorisation table as gRPC calls.
 
 use super::Calls;
 use super::authorisation::find;
@@ -56,9 +56,11 @@ impl Gateway {
         })
     }
 
-    /// Identifies the caller by its client certificate. Without one, it gets read-only access, and
-    /// only if it could also reach the gRPC listener without a certificate. The HTTP port is often
-    /// open to more people, because it also serves the metrics.
+    /// Identifies the caller by its client certificate.
+    ///
+    /// A caller without a certificate gets read-only access, but only if it could also call the
+    /// gRPC listener without one. This check is needed because the HTTP port also serves the
+    /// metrics, and so is often open to more people.
     fn caller(&self, request: &Parts) -> Result<Caller, Status> {
         let connection = request.extensions.get::<ConnectInfo>();
         if let Some(peer) = connection.and_then(|connection| connection.peer.as_ref()) {
@@ -92,9 +94,10 @@ fn reaches(called: SocketAddr, listener: IpAddr) -> bool {
         || listener == called
 }
 
-/// Returns true if the request addresses this server by IP address or as localhost. Other host
-/// names are refused to prevent DNS rebinding, where a web site points its own name at this server
-/// to read it through a visitor's browser.
+/// Returns true if the request addresses this server by IP address or as localhost.
+///
+/// Other host names are refused to prevent DNS rebinding. In that attack, a web site points its own
+/// name at this server, and then reads the server's data through a visitor's browser.
 fn names_no_site(request: &Parts) -> bool {
     let header = || {
         request
@@ -136,8 +139,9 @@ impl Backend for Admitted {
         self.gateway
             .calls
             .ended(Some(row.method), answer.as_ref().err(), begun.elapsed());
-        // Forward an anonymous read to the leader if this replica is a follower. Other calls cannot
-        // be forwarded, because a follower cannot present the caller's certificate.
+        // If this replica is a follower, forward an anonymous read to the leader. A call with a
+        // certificate cannot be forwarded, because the follower cannot present the caller's
+        // certificate.
         match answer
             .as_ref()
             .err()
@@ -154,8 +158,8 @@ impl Admitted {
     async fn here(&self, call: Call) -> Result<Messages, Status> {
         let mut request = Request::new(call.message);
         request.extensions_mut().insert(self.caller.clone());
-        // The router needs no readiness check. A streaming call also covers unary methods, whose
-        // reply is a stream of one message.
+        // The router does not have to be polled for readiness first. `server_streaming` also works
+        // for unary methods, whose reply is just a stream of one message.
         let answer = Grpc::new(self.gateway.routes.clone())
             .server_streaming(request, call.path, RawCodec)
             .await?;

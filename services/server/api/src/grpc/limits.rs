@@ -6,12 +6,12 @@ use std::time::Duration;
 /// The maximum size of an ordinary request. A GC that lists a thousand sandboxes fits, and other
 /// ordinary requests are much smaller.
 pub const MESSAGE_BYTES_MAX: usize = 64 * 1024;
-/// The maximum size of a session renewal. It is larger than for other requests because a renewal
-/// lists all addresses that its node announces, and refusing it would end the session.
+/// The maximum size of a session renewal. A renewal lists all addresses that its node announces, so
+/// it may be larger than other requests. Refusing it would end the node's session.
 pub const RENEWAL_BYTES_MAX: usize = 256 * 1024;
 /// The maximum size of a node's report after a recovery, enough for 2,048 sandboxes with long
-/// names. The report becomes one raft entry, which is limited to 1 MiB and adds a boot ID to each
-/// sandbox.
+/// names. The report becomes one raft entry, which is limited to 1 MiB. The entry is larger than
+/// the report, because it stores a boot ID with each sandbox.
 pub const REPORT_BYTES_MAX: usize = 896 * 1024;
 /// The maximum size of an import, both as a request and as a command. It becomes one raft entry,
 /// which is limited to 1 MiB.
@@ -38,8 +38,9 @@ pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client has to send the HTTP/2 preface after the TLS handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of streams on a connection that the client resets before they are accepted,
-/// or that the server resets. This protects against the rapid reset attack (CVE-2023-44487).
+/// Limits how many streams on a connection can be reset, which protects against the HTTP/2 rapid
+/// reset attack (CVE-2023-44487). It applies to streams that the client resets before the server
+/// accepts them, and to streams that the server resets.
 pub const RESET_STREAMS_MAX: usize = 20;
 /// A connection that has had no call for this long is asked to close. If it is still open after the
 /// same time again, the server closes it.
@@ -78,11 +79,11 @@ pub const ABSENT_MAX: usize = 250;
 pub const DIFFERENCES_MAX: usize = 250;
 /// The maximum number of ENIs that an agent may report as missing from its node in one renewal.
 pub const MISSING_ENIS_MAX: usize = 20;
-/// The maximum number of missing addresses, and of unexpected ones, that an agent may report for
-/// one sandbox.
+/// The maximum number of missing addresses that an agent may report for one sandbox. The same limit
+/// applies to unexpected addresses.
 pub const DIFFERING_ADDRESSES_MAX: usize = 4;
-/// The maximum number of addresses of the node's own interface that are accepted from a CNI
-/// plugin's request.
+/// A CNI plugin's request can list the addresses of the node's own interface. At most this many of
+/// them are used.
 pub const LINK_ADDRESSES_MAX: usize = 16;
 /// The longest cooling period (the delay before a released address is reused) that can be set: one
 /// day. A larger value is most likely in the wrong unit.
@@ -90,8 +91,9 @@ pub const COOLING_MS_MAX: u64 = 86_400_000;
 /// The cooling period of a vSwitch if the request does not specify one. A released address is not
 /// reused for this long.
 pub const COOLING_MS: u64 = 30_000;
-/// The maximum number of warm (pre-allocated) addresses for one node. Other nodes cannot use these,
-/// so a number above the capacity of the largest instance type must be a mistake.
+/// The maximum number of warm (pre-allocated) addresses for one node. It is about what the largest
+/// instance type can hold, so a larger number must be a mistake. Such a mistake would keep
+/// addresses from the other nodes.
 pub const WARM_TARGET_MAX: u32 = 1_000;
 /// The maximum number of vSwitches in one list, such as that of a node pool.
 pub const POOL_VSWITCHES_MAX: usize = 64;

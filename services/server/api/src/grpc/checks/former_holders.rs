@@ -1,6 +1,7 @@
-//! Lists the pods whose Kubernetes status still shows an address that they have lost. It compares
-//! the current states instead of following events, so it does not matter how the address was taken
-//! away, and an operator that was down misses nothing.
+//! Lists the pods whose Kubernetes status still shows an address that they have lost.
+//!
+//! This compares the pods' current status with the current ledger, instead of following events. So
+//! it does not matter how the address was taken away, and an operator that was down misses nothing.
 
 use crate::grpc::decode::name;
 use berth_domain::Ledger;
@@ -52,17 +53,20 @@ fn former_holder(ledger: &Ledger, pod: &NamedPod) -> Option<FormerHolder> {
     })
 }
 
-/// Returns true if the pod has lost this address, for example to a pod on another node. A missing
-/// allocation alone does not prove that, because the pod may belong to another plugin. The audit
-/// then blocks the address based on the pod's status.
+/// Returns true if the pod has lost this address, for example to a pod on another node.
+///
+/// It is not enough that the pod has no allocation for the address, because it may have got the
+/// address from another plugin. In that case the pod keeps the address, and the audit keeps Berth
+/// from assigning it.
 fn has_left(ledger: &Ledger, pod: &NamedPod, address: IpAddr) -> bool {
     let own = ledger.pod_allocations(&pod.cluster, &pod.namespace, &pod.name);
     if own.iter().any(|row| row.addresses.contains(&address)) {
         return false;
     }
     if let Some(holder) = ledger.holder(address) {
-        // Only count an allocation on a different node. One on the pod's own node may be this same
-        // pod recorded without its name, or an old pod whose DEL the agent has not delivered yet.
+        // The pod has only lost the address if the allocation is on a different node. An allocation
+        // on the pod's own node may be this same pod, recorded without its name. It may also be an
+        // old pod whose DEL the agent has not delivered yet.
         let node = ledger.node(holder.node);
         return node.is_some_and(|node| !node.name.is_said(&pod.fact.node));
     }

@@ -16,8 +16,9 @@ use tonic::metadata::MetadataMap;
 
 /// The user agent prefixes of the releases whose clients do not support severities for findings.
 const OLD_CLIENTS: [&str; 4] = ["berth/0.1.", "berth/0.2.", "berth/0.3.", "berth/0.4."];
-/// The findings that the `berthctl check` of old releases already gets through other calls, so that
-/// they must not be listed twice. The same is true for problems reported by agents.
+/// The findings that `berthctl check` in old releases already gets through other calls. They must
+/// not be listed here too, or they would appear twice. The same is true for problems reported by
+/// agents.
 const FOUND_BY_OLD_CHECK: &[Reason] = &[
     Reason::AddressMissing,
     Reason::ExtraAddress,
@@ -69,9 +70,10 @@ pub(super) async fn list(
     })
 }
 
-/// Adapts a finding for the `berthctl check` of an old release, or returns `None` to omit it. That
-/// command only fails for reasons it knows, and prints only their messages. So every open error is
-/// sent with the known reason `Relabelled`.
+/// Adapts a finding for an old release of `berthctl check`, or returns `None` to omit it.
+///
+/// Those releases only fail for reasons that they know, and they print only the message. So every
+/// unacknowledged error is sent with the reason `Relabelled`, which they know.
 fn for_old_check(finding: Finding) -> Option<Finding> {
     let is_open_error = finding.severity() == Severity::Error && finding.acknowledgement.is_none();
     let is_found = finding.is_from_agent || FOUND_BY_OLD_CHECK.contains(&finding.reason);
