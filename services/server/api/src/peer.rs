@@ -90,8 +90,9 @@ pub trait Replica: Send + Sync + 'static {
     /// Reports that the stream to this member has broken, or could not be opened.
     fn unreachable(&self, to: MemberId);
 
-    /// Reports that this replica and another one disagree about membership: one has rejected the
-    /// other. Either one of them was removed or one is out of date, so the leader has to be asked.
+    /// Reports that this replica has rejected another one as not being a member, or was rejected by
+    /// it. Either one of the two was removed from the cluster, or one has an outdated member list.
+    /// The leader must be asked which it is.
     fn disagrees(&self);
 
     /// Returns the metadata of the newest snapshot, provided that its log index is at least
@@ -107,9 +108,9 @@ pub trait Replica: Send + Sync + 'static {
         numbers: &[u32],
     ) -> Result<Vec<Bytes>, Status>;
 
-    /// Returns the next encoded history event groups after revision `after`, without leaving any
-    /// out. Returns an empty list once `until` is reached. The implementation limits how many are
-    /// returned at once.
+    /// Returns the next batch of encoded event groups from the history, starting after revision
+    /// `after` and skipping none. Returns an empty list once `until` is reached. The implementation
+    /// chooses the size of the batch.
     async fn history(&self, after: u64, until: u64) -> Result<Vec<(u64, Bytes)>, Status>;
 
     /// Returns the oldest revision that this replica's history still contains.
@@ -119,8 +120,9 @@ pub trait Replica: Send + Sync + 'static {
     async fn join(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, Status>;
 }
 
-/// The maximum size of a message between replicas. A frame is filled with raft messages of up to 2
-/// MiB each until it reaches 1 MiB. Snapshots are sent in chunks of 60 KiB.
+/// The maximum size of a message between replicas. The largest messages are frames of raft
+/// messages. A frame is filled until it reaches 1 MiB, and its last raft message can add up to 2
+/// MiB. Snapshots are sent in chunks of only 60 KiB.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The maximum number of concurrent streams on a connection between replicas. Normal use needs only
 /// one for raft messages, one for a snapshot, one for the history, and a few calls.

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The gRPC path of the stream from which nodes learn where addresses are.
+/// The gRPC path of the stream that tells each node on which node every pod address is.
 pub const WATCH: &str = "/berth.v1.Network/Watch";
 /// The gRPC path of the stream from which nodes learn about Kubernetes Services.
 pub const WATCH_SERVICES: &str = "/berth.v1.Services/Watch";
@@ -27,9 +27,10 @@ pub const WATCH_SERVICES: &str = "/berth.v1.Services/Watch";
 /// the server has buffered for it.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Signals a node's watch stream that its connection is about to close. It is stored in the
-/// request's extensions, and its sender is dropped as the signal. The stream must then end, because
-/// an open stream keeps the connection from closing.
+/// Tells a node's watch stream that its connection is about to close. The stream must then end,
+/// because an open stream keeps the connection from closing.
+///
+/// This receiver is stored in the request's extensions. The signal is given by dropping its sender.
 #[derive(Clone)]
 pub struct Closing(pub watch::Receiver<()>);
 

@@ -16,8 +16,8 @@ use tonic::{Request, Response, Status};
 pub const WATCH_POLICIES: &str = "/berth.v1.NetworkPolicies/Watch";
 pub(super) const REPORT_POLICIES: &str = "/berth.v1.NetworkPolicies/Report";
 
-/// The maximum number of denied connections, and of unenforced pods, accepted from one report. It
-/// is documented in network_policy.proto.
+/// The maximum number of denied connections accepted from one report. The same limit applies to
+/// pods whose policies are not enforced. It is documented in network_policy.proto.
 const ENTRIES_MAX: usize = 200;
 /// The length at which a text from a node's report is truncated. It becomes part of a Kubernetes
 /// event's message, which is limited to 1,024 bytes.

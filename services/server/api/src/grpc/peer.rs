@@ -19,11 +19,12 @@ pub struct PeerService {
     replica: Arc<dyn Replica>,
 }
 
-/// The maximum number of history event groups in one message. This stays far below the message size
-/// limit, even if all have the longest possible reason text.
+/// The maximum number of history event groups in one message. Such a message stays far below the
+/// size limit, even if every group has the longest possible reason text.
 const HISTORY_GROUPS_PER_PART: usize = 512;
-/// The number of snapshot chunks that are read from disk together. A chunk is only a few KiB, so
-/// reading it costs less than passing the request through three threads.
+/// The number of snapshot chunks that are read from disk together. Reading them one by one would be
+/// wasteful, because each read request passes through three threads. That costs more than reading a
+/// chunk of a few KiB.
 const CHUNKS_PER_READ: usize = 32;
 /// The number of concurrent snapshot reads, so that the disk can read the next batch while one is
 /// being sent.

@@ -16,8 +16,9 @@ use std::sync::Arc;
 use tonic::Status;
 
 const REPORT: &str = "/berth.v1.Recovery/NodeReport";
-/// The only calls allowed for a node that has seen changes which the ledger lacks. It needs them to
-/// register and to report its pods.
+/// The only calls that a node may make if it has seen changes that the ledger lacks, which means
+/// that the servers have lost data. The node needs these calls to register again and to report its
+/// pods.
 const WHILE_AHEAD: [&str; 3] = [
     "/berth.v1.Usage/ReportTerway",
     "/berth.v1.Sessions/Open",
@@ -49,9 +50,11 @@ impl PositionCheck {
         !self.guard.is_current(&self.seen)
     }
 
-    /// Compares the agent's position with the ledger, and sets `caller.is_ahead` if the agent has
-    /// seen changes that the ledger lacks. Returns an error if the call is not allowed in that
-    /// state, or if the node is refused altogether.
+    /// Compares the agent's position with the ledger. Sets `caller.is_ahead` if the agent has seen
+    /// changes that the ledger lacks.
+    ///
+    /// Returns an error if the agent is ahead and this method is not in `WHILE_AHEAD`. Also returns
+    /// an error if the servers refuse all calls from this node.
     pub async fn look_up(&mut self, caller: &mut Caller, method: &str) -> Result<(), Status> {
         let node = name("node", &self.seen.node, NodeName::said).map_err(Failure::from)?;
         own_node(caller, &node)?;
@@ -68,8 +71,9 @@ impl PositionCheck {
         Ok(())
     }
 
-    /// Adds the ledger position header to a successful reply. A node that is ahead of the ledger
-    /// gets its own position back until it has reported its pods.
+    /// Adds the ledger position header to a successful reply. If the node has seen changes that the
+    /// ledger lacks, the header repeats the node's own position until the node has reported its
+    /// pods.
     pub fn answer(&self, method: &str, headers: &mut HeaderMap) {
         if self.standing == Standing::Ahead && method != REPORT {
             ledger::write(&self.seen, headers);

@@ -49,8 +49,8 @@ pub enum Error {
 // === impl Caller ===
 
 impl Caller {
-    /// Returns the identity of any client on a listener without certificates, which is either on
-    /// the loopback address or allowed by `--insecure-listen`.
+    /// Returns the identity given to every client of a listener that does not use certificates.
+    /// Such a listener must be on the loopback address, unless `--insecure-listen` is set.
     pub fn local() -> Self {
         Self::new(Role::Local, "")
     }

@@ -1,5 +1,6 @@
 //! Implements the parts of the gRPC protocol that the server handles itself, such as content types,
-//! deadlines and error details. Berth's released clients get error details in an older format.
+//! deadlines and error details. Error details come in two formats, because Berth's released clients
+//! expect an older, non-standard one.
 
 use super::limits::STALL_TIMEOUT;
 use berth_client::details;
@@ -24,9 +25,11 @@ pub struct CallProtocol {
 }
 
 impl CallProtocol {
-    /// Reads a call's deadline and error format from its headers. The plain error format is used
-    /// for two user agents: "berth/" is Berth's client, and "tonic/" covers released replicas, load
-    /// testers and programs built on `berth-proto`.
+    /// Reads a call's deadline from its headers, and chooses the error format by its user agent.
+    ///
+    /// Two user agents get the plain (non-standard) format. "berth/" is Berth's own client.
+    /// "tonic/" is sent by released servers, load testers and other programs built on
+    /// `berth-proto`.
     pub fn of(headers: &HeaderMap, now: Instant) -> Self {
         let agent = headers.get(header::USER_AGENT);
         let agent = agent.map_or(&[][..], |agent| agent.as_bytes());
@@ -37,7 +40,8 @@ impl CallProtocol {
     }
 
     /// Returns an HTTP error status if the request is not a gRPC call with protobuf messages. A
-    /// gRPC error would have the HTTP status 200, which other clients would mistake for success.
+    /// gRPC error is not suitable here, because its HTTP status is 200, which a plain HTTP client
+    /// would take for success.
     pub(crate) fn unsupported<T>(self, request: &Request<T>) -> Option<StatusCode> {
         let is_grpc = match request.headers().get(header::CONTENT_TYPE) {
             None => self.is_bare,
@@ -107,8 +111,8 @@ impl CallProtocol {
     }
 }
 
-/// Returns the status for a call whose caller's deadline has passed. It has no `Refusal` details,
-/// because released clients would keep retrying if it had.
+/// Returns the status for a call that has passed the caller's deadline. The status has no `Refusal`
+/// details, because they would make released clients keep retrying.
 pub(crate) fn deadline_exceeded() -> Status {
     Status::deadline_exceeded(
         "the request timed out before the Berth server finished it; retry with a longer timeout",

@@ -13,9 +13,9 @@ use tokio::task::{JoinHandle, JoinSet};
 
 /// The amount added to the nice value of the query threads, which lowers their scheduling priority.
 const NICE: i32 = 10;
-/// The number of blocking threads for queries: enough for one that extends the index for address
-/// maps, one that scans the ledger, and two that read history pages. Further queries wait, which
-/// limits their memory use.
+/// The number of blocking threads for queries. This allows one thread to extend the index for
+/// address maps, one to scan the ledger, and two to read the history. Further queries wait, which
+/// limits the memory that queries use.
 const READERS: usize = 4;
 
 /// A handle to the low-priority threads that run queries. The threads stop when the last clone is

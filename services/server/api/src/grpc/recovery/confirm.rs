@@ -1,5 +1,5 @@
-//! Handles the call with which an administrator confirms, during a recovery, a node that cannot
-//! report its pods itself.
+//! Handles the call with which an administrator tells a recovery to stop waiting for a node. This
+//! is needed for nodes that cannot report their pods themselves.
 
 use super::{RecoveryService, confirmed};
 use crate::grpc::decode::{self, invalid, name};

@@ -54,9 +54,9 @@ pub(super) async fn copy(
     })
 }
 
-/// Describes what else uses this ledger besides a single Kubernetes cluster: a machine without an
-/// agent, or further clusters. One cluster's operator cannot account for those. Returns `None` if
-/// there is nothing else.
+/// Checks whether the ledger is shared beyond a single Kubernetes cluster, and returns a
+/// description for messages if it is. It is shared if it has a machine without an agent, or pods of
+/// several clusters. The operator of one cluster cannot account for those.
 fn shared_with(ledger: &Ledger, with_facts: &BTreeSet<ClusterName>) -> Option<String> {
     let mut clusters = BTreeSet::from_iter(with_facts);
     for node in ledger.nodes().filter(|node| !node.zone.is_load_test()) {

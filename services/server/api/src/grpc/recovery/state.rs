@@ -53,9 +53,10 @@ fn waiting(ledger: &Ledger, node: &Node) -> v1::WaitingNode {
     }
 }
 
-/// Returns true if any node in the cluster has had an agent. In that case every node may have one
-/// by now, even if the backup does not show it. A missing report does not prove that an agent is
-/// dead, so no manual confirmation is suggested.
+/// Returns true if any node in the cluster has had an agent.
+///
+/// If so, we don't suggest confirming nodes by hand. Any node may have got an agent since the
+/// backup was made, and a missing report does not prove that this agent is dead.
 fn has_agents(ledger: &Ledger) -> bool {
     ledger.sessions_from(NodeId(0)).next().is_some()
 }

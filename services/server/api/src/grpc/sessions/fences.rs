@@ -9,13 +9,14 @@ use berth_proto::v1;
 use berthd_allocator::sessions::FenceReport;
 use berthd_leader::sessions::BlockOrder;
 
-/// The maximum number of tunnelled networks accepted from one node, because they are stored in the
-/// node's ledger row. Addresses in any further networks are handed over as with the fencing mode
-/// `manual`.
+/// The maximum number of tunnelled networks accepted from one node. They are stored in the ledger,
+/// so their number must be limited. Addresses in any further networks move between pods as if their
+/// fencing mode were `manual`.
 const TUNNELLED_MAX: usize = 64;
 
-/// Decodes an agent's fencing report. Malformed entries are dropped, so they confirm nothing, but
-/// they do not make the renewal fail.
+/// Decodes an agent's report of the sandboxes and addresses that it blocks. A malformed entry is
+/// dropped instead of making the session renewal fail. It then simply does not count as a
+/// confirmation.
 pub(super) fn report(report: Option<v1::FenceReport>) -> FenceReport {
     let is_too_old = report.is_none();
     let report = report.unwrap_or_default();

@@ -6,8 +6,10 @@ use berth_domain::id::{InstanceType, NodeIdentity, NodeName, Zone};
 use berth_domain::row::Node;
 use berth_proto::v1::{NodeRegistration, OpenSessionRequest};
 
-/// Encodes the registration for the node's agent to store. Returns `None` for a node in a pool,
-/// because a node must not be able to obtain ENIs based only on its own report.
+/// Encodes the registration for the node's agent to store.
+///
+/// Returns `None` for a node in a pool. The agent can use a stored registration to register its
+/// node again, and a node must not get ENIs based only on its own report.
 pub(super) fn encode(node: &Node) -> Option<NodeRegistration> {
     node.pool.is_none().then(|| NodeRegistration {
         identity: node.identity.to_string(),
