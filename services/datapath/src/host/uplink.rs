@@ -48,11 +48,11 @@ impl Uplink {
             let link = kernel.link_at(*index)?.filter(|link| !link.is_berths());
             holders.extend(link.map(|link| (*network, link)));
         }
-        // Ignore configured node addresses that no interface has. They are outdated, or exist only
-        // outside a NAT.
+        // Ignore configured node addresses that no interface has. Such an address is either
+        // outdated, or is the node's external address on the far side of a NAT.
         own.retain(|ip| holders.iter().any(|(network, _)| network.addr() == *ip));
-        // Prefer an interface that has the address with a real network prefix. Terway copies the
-        // node's address to every ENI as a /32 or /128.
+        // Prefer an interface on which the address has a real network prefix. Terway (the previous
+        // CNI plugin) copies the node's address to every ENI as a /32 or /128.
         holders.sort_by_key(|(network, _)| network.prefix_len() == network.max_prefix_len());
         let primary = holders
             .into_iter()
@@ -107,8 +107,10 @@ impl Uplink {
             .saturating_sub(headers * u32::from(is_tunnelled))
     }
 
-    /// Returns the MTU for a pod in the overlay. With a tunnel over IPv4, a pod with IPv6 always
-    /// gets at least IPv6's minimum MTU, because the outer packets can be fragmented.
+    /// Returns the MTU for a pod in the overlay.
+    ///
+    /// If the tunnel runs over IPv4 and the pod uses IPv6, the result is never below IPv6's minimum
+    /// MTU. That works even on a small uplink, because the outer IPv4 packets can be fragmented.
     pub fn overlay_mtu(&self, has_ipv6: bool) -> u32 {
         if self.tunnels_over_ipv6() {
             self.pod_mtu(true)
@@ -117,9 +119,11 @@ impl Uplink {
         }
     }
 
-    /// Returns the MTU for the VXLAN device. If IPv6 is in use, it is at least IPv6's minimum, or
-    /// the kernel would remove the device's IPv6 routes and neighbours. The kernel still reports
-    /// the size that fits the uplink to IPv4 senders.
+    /// Returns the MTU for the VXLAN device.
+    ///
+    /// If IPv6 is in use, the result is never below IPv6's minimum MTU. With a lower MTU, the
+    /// kernel would remove the device's IPv6 routes and neighbours. IPv4 senders are not affected,
+    /// because the kernel still tells them the size that fits the uplink.
     pub(crate) fn device_mtu(&self, has_ipv6: bool) -> u32 {
         if has_ipv6 || self.tunnels_over_ipv6() {
             self.pod_mtu(true).max(IPV6_MTU_MIN)

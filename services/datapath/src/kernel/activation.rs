@@ -1,10 +1,12 @@
 //! Waits for work that the kernel finishes in the background after it has acknowledged a change.
+//! There are two kinds:
+//! - An interface that has just gained its carrier drops all outgoing packets until the kernel's
+//!   `linkwatch` worker activates its queue.
+//! - A new IPv6 address receives nothing until the `addrconf` worker has joined its multicast group
+//!   and added its local route. This is so even without duplicate address detection.
 //!
-//! An interface that has just gained its carrier drops all outgoing packets until the kernel's
-//! `linkwatch` worker activates its queue. A new IPv6 address receives nothing until `addrconf` has
-//! joined its multicast group and added its local route, even without duplicate address detection.
-//! On a busy node these workers run milliseconds late, and a lost ARP or ND request is not repeated
-//! for a second.
+//! On a busy node these workers run milliseconds late. That is worth waiting for, because a lost
+//! ARP or ND request is not repeated for a second.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};

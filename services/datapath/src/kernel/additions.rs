@@ -21,8 +21,9 @@ impl Kernel {
         self.dump_routes(question, |route| local_network(route, except))
     }
 
-    /// Returns true if the namespace has a routing rule other than the kernel's three default ones,
-    /// or a route from another program. Use this only in pods, because it lists all routes.
+    /// Returns true if another program has added a route or a routing rule to this namespace. The
+    /// kernel's three default rules do not count. Use this only in pods, because it lists all
+    /// routes.
     pub fn has_foreign_routing(&mut self) -> Result<bool, Error> {
         let is_added = |one: &RuleAttribute| matches!(one, RuleAttribute::Priority(1..32_766));
         let is_foreign = |message| match message {

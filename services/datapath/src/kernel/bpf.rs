@@ -62,8 +62,11 @@ pub fn count_refused_entry(map: &'static str) {
     *refused.entry(map).or_default() += 1;
 }
 
-/// Removes the limit on locked memory, against which eBPF maps and programs count before Linux
-/// 5.11. A failure is only logged, because loading will then fail with its own error.
+/// Removes the limit on locked memory. Before Linux 5.11, eBPF maps and programs count against that
+/// limit.
+///
+/// A failure is only logged. If the limit turns out to be too low, loading the programs fails with
+/// its own error.
 pub fn allow_locked_memory() {
     let unlimited = Rlimit {
         current: None,
@@ -112,9 +115,9 @@ pub fn is_on_bpf_file_system(folder: &Path) -> bool {
 /// Creates an eBPF loader that has not read the kernel's type information (BTF), which Berth's
 /// programs do not need.
 ///
-/// A new loader always parses `/sys/kernel/btf/vmlinux`. That allocates 20 MB, which malloc never
-/// returns to the system. So the loader is created on a thread that is chrooted to `folder`, where
-/// the file does not exist.
+/// A new loader always tries to parse `/sys/kernel/btf/vmlinux`. That allocates 20 MB, which malloc
+/// never returns to the system. To prevent this, the loader is created on a thread that is chrooted
+/// to `folder`, where that file does not exist.
 fn loader_without_kernel_types(folder: &Path) -> EbpfLoader<'static> {
     let make = || {
         #[expect(deprecated, reason = "only unsharing the file descriptors is unsound")]

@@ -1,5 +1,5 @@
-//! Reads and changes the kernel's connection tracking table. Most functions here delete entries,
-//! which would otherwise keep translating packets for a pod that is gone.
+//! Reads and changes the kernel's connection tracking (conntrack) table. Most functions here delete
+//! outdated entries, such as those that would keep translating packets for a pod that is gone.
 
 pub mod activity;
 mod entries;
@@ -115,8 +115,11 @@ pub fn delete_unanswered(address: IpAddr) -> io::Result<()> {
     })
 }
 
-/// Deletes conntrack entries of datagram flows (anything but TCP and SCTP) whose source address is
-/// translated. The predicate selects which, and receives a flow's real source and destination.
+/// Deletes the conntrack entries of datagram flows (anything but TCP and SCTP) whose source address
+/// was changed by NAT.
+///
+/// An entry is deleted only if `is_meant` returns true. That function receives the flow's real
+/// source and destination addresses.
 pub fn delete_translated_datagrams(
     is_ipv6: bool,
     is_meant: impl Fn(IpAddr, IpAddr) -> bool,
@@ -158,8 +161,8 @@ pub fn delete_address(address: IpAddr) -> io::Result<()> {
         [ORIGINAL, REPLY].iter().any(has)
     };
     if address.is_ipv6() {
-        // For IPv6, list all entries and filter them here, because older kernels invert a filter on
-        // an IPv6 address.
+        // For IPv6, list all entries and filter them here. Older kernels have a bug that inverts
+        // the result of filtering by an IPv6 address.
         return delete(true, Attributes::new(), is_meant);
     }
     [ORIGINAL, REPLY].into_iter().try_for_each(|direction| {
@@ -168,8 +171,10 @@ pub fn delete_address(address: IpAddr) -> io::Result<()> {
     })
 }
 
-/// Deletes the conntrack entries of UDP flows to `port`. Without this, a client that started
-/// sending before a host port was created would never be translated to the pod.
+/// Deletes the conntrack entries of UDP flows to `port`.
+///
+/// This is needed when a host port is created. A client that was already sending to that port has
+/// an entry without NAT, so its packets would never reach the pod.
 pub fn delete_udp_port(is_ipv6: bool, port: u16) -> io::Result<()> {
     let ports = Attributes::new()
         .bytes(PROTOCOL, &[UDP])

@@ -1,14 +1,15 @@
-//! Converts iptables matches and targets into the common rule model. They are identified by name,
-//! and their options are decoded from the structs of `linux/netfilter/xt_*.h` that iptables-nft
-//! stores. This module does no I/O.
+//! Converts iptables matches and targets into the common rule model. This module does no I/O.
+//!
+//! A match or target is identified by its name. iptables-nft stores its options as one of the C
+//! structs in `linux/netfilter/xt_*.h`, which this module decodes.
 
 use super::Lookups;
 use super::model::{Effect, Field, LOCAL, Rule, STATES, Step, UNICAST, Verdict};
 use super::values::{Values, padded};
 use crate::kernel::nftables::IpSet;
 
-/// Returns the conservative meaning of the iptables match `name`, for use when its options cannot
-/// be interpreted.
+/// Returns a safe approximation of the iptables match `name` that holds whatever its options are.
+/// Use it when the options cannot be interpreted.
 pub fn any_match(name: &str) -> Step {
     match name {
         "comment" | "nfacct" => Step::Constant(true),
@@ -105,8 +106,8 @@ impl Extension<'_> {
     }
 
     pub fn as_target(&self) -> Step {
-        // A target that clears the mark, or restores it from the connection, has no effect here,
-        // because the mark is 0 before and after.
+        // A target that clears the packet's mark, or copies it from the connection, changes nothing
+        // for fast-path packets. Their mark is 0 both before and after.
         let is_idle = match (self.name, self.revision) {
             ("MARK", 2) => self.word(0) == Some(0),
             ("CONNMARK", 1) => self.byte(12) == Some(2),
@@ -174,8 +175,8 @@ impl Extension<'_> {
         })
     }
 
-    /// Returns the destination field (address or port) that this match tests, for matches whose
-    /// exact condition may not be interpreted.
+    /// Returns the destination field (address or port) that this match tests, if any. This covers
+    /// matches whose exact condition we may be unable to interpret.
     fn tested_destination(&self) -> Option<Field> {
         match self.name {
             // `XT_MULTIPORT_EITHER`: the match tests both the source and the destination port.
@@ -183,7 +184,8 @@ impl Extension<'_> {
             // `IPRANGE_DST`: the match tests the destination address.
             "iprange" if self.byte(64)? & 2 != 0 => Some(Field::Destination),
             // In `struct xt_set_info`, byte 2 is the number of dimensions. Byte 3 has one bit per
-            // dimension, starting at bit 1, which is set if that dimension uses the source.
+            // dimension, starting at bit 1. A set bit means that the dimension uses the packet's
+            // source, and a clear bit means its destination.
             "set" if (self.byte(3)? >> 1).trailing_ones() < self.byte(2)?.into() => {
                 Some(Field::Destination)
             }

@@ -17,8 +17,8 @@ const STATES: [&str; 4] = ["INVALID", "ESTABLISHED", "RELATED", "NEW"];
 const ADDRESS_TYPES: [&str; 3] = ["UNSPEC", "UNICAST", "LOCAL"];
 const TCP_FLAGS: [&str; 6] = ["FIN", "SYN", "RST", "PSH", "ACK", "URG"];
 const PER_SERVICE: [&str; 2] = ["KUBE-SVC-", "KUBE-SEP-"];
-/// The iptables matches that have no effect by themselves, so that only their options need to be
-/// interpreted.
+/// The iptables matches whose conditions come entirely from their options. For these, `-m NAME`
+/// alone tests nothing, so only the options that follow it need to be interpreted.
 const BY_OPTIONS: [&str; 12] = [
     "addrtype",
     "conntrack",
@@ -156,8 +156,8 @@ impl Listing {
     }
 }
 
-/// Removes quoted text from an iptables listing, because a quoted comment could be mistaken for a
-/// rule.
+/// Removes everything inside quotes from an iptables listing, because text in a rule's comment
+/// could be mistaken for a rule.
 fn without_texts(listing: &str) -> String {
     let mut kept = String::new();
     let mut is_quoted = false;

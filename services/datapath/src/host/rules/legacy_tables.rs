@@ -1,6 +1,6 @@
-//! Lists iptables-legacy tables by running the binary, because there is no netlink interface for
-//! them. Each run locks and copies a whole table, so the output is cached and shared by all
-//! readers.
+//! Lists iptables-legacy tables by running the `iptables-legacy` program, because these tables have
+//! no netlink interface. Each run locks and copies a whole table, so the output is cached and
+//! shared by all readers.
 
 use std::collections::BTreeMap;
 use std::process::Command;

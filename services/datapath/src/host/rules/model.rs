@@ -46,7 +46,7 @@ pub type Rule = Vec<Step>;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
     Is(Field, Values),
-    /// A condition that has this same result for all fast-path packets.
+    /// A condition whose result is the same for all fast-path packets. The value is that result.
     Constant(bool),
     /// A test of the packet's mark. The value is the test's result for an unmarked packet.
     Mark(bool),
@@ -126,8 +126,8 @@ impl Table {
 }
 
 impl Effect {
-    /// Returns true if this effect, in a NAT chain, may change the addresses of a packet that the
-    /// node itself sends. Masquerading does not, because the source is already the node's address.
+    /// Returns true if this effect of a NAT rule may change the addresses of a packet that the node
+    /// itself sends. Masquerading does not count, because the source is already the node's address.
     pub fn may_translate(&self) -> bool {
         matches!(self, Self::Other(name) if name != "masq" && name != "MASQUERADE")
     }
@@ -143,8 +143,8 @@ impl Step {
         }
     }
 
-    /// Returns a condition on `field` that every packet satisfies. It records that the rule tests
-    /// this field in a way that cannot be interpreted.
+    /// Returns a placeholder condition on `field`, which every packet satisfies. It records that a
+    /// rule tests this field, in cases where we cannot interpret the test.
     pub fn tests(field: Field) -> Self {
         Self::Is(field, Values::range(0..=u128::MAX))
     }

@@ -23,15 +23,16 @@ pub enum Content {
         field_bits: u32,
         bits: u32,
     },
-    /// The register holds one of a list of values. Each entry pairs a value of the field with the
-    /// resulting content. If there is no field, the content may be any of the listed ones.
+    /// The register holds one of a few known values. Each entry pairs a value of the packet field
+    /// with what the register then holds. If no field is given, the register may hold any of the
+    /// listed values.
     OneOf(Option<Field>, Vec<(u8, u128)>),
     LinkIndex(Field),
-    /// The register holds the packet's mark. The value is the content for an unmarked packet, after
-    /// any bitwise operations.
+    /// The register holds the packet's mark, possibly after bitwise operations. The number is what
+    /// the register holds if the packet has no mark.
     Mark(u128),
-    /// The register holds the connection's mark. The value is the content for an unmarked
-    /// connection, after any bitwise operations.
+    /// The register holds the connection's mark, possibly after bitwise operations. The number is
+    /// what the register holds if the connection has no mark.
     ConnectionMark(u128),
     PerFlow,
 }
@@ -132,9 +133,9 @@ impl Loaded {
             0 => Some(Self::one_of(Some(Field::State), STATES, |state| {
                 u32::from(state).to_ne_bytes()
             })),
-            // The connection's status. It can have any combination of the bits "seen reply",
-            // "assured", "confirmed" and "NAT done", but a fast-path connection is never
-            // translated.
+            // Key 2 is the connection's status. It can have any combination of the bits "seen
+            // reply", "assured", "confirmed" and "NAT done". The bits for a translated connection
+            // are left out, because a fast-path connection is never translated.
             2 => Some(Self::one_of(None, 0..32, |bits| {
                 ((u32::from(bits & 7) << 1) | (u32::from(bits >> 3) << 7)).to_ne_bytes()
             })),
@@ -200,8 +201,8 @@ impl Loaded {
         self
     }
 
-    /// Returns true if the register is known to be 0, given that the packet and its connection are
-    /// unmarked.
+    /// Returns true if the register is certain to be 0. This assumes that neither the packet nor
+    /// its connection has a mark.
     pub fn is_zero(&self) -> bool {
         match &self.content {
             Content::Mark(content) | Content::ConnectionMark(content) => *content == 0,
@@ -210,7 +211,8 @@ impl Loaded {
         }
     }
 
-    /// Returns the condition that holds if the register's content is one of `wanted`.
+    /// Converts the test "the register holds one of the values in `wanted`" into a condition on the
+    /// packet.
     pub fn is_in(&self, wanted: &Values, lookups: &mut dyn Lookups) -> Step {
         match &self.content {
             Content::Prefix {

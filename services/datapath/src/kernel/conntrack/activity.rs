@@ -63,8 +63,8 @@ pub struct Timeouts {
 }
 
 impl Timeouts {
-    /// Reads the timeouts from the sysctls. A timeout that cannot be read is set to 0, which makes
-    /// its entries count as still in use.
+    /// Reads the conntrack timeouts from the sysctls. A timeout that cannot be read is set to 0.
+    /// Conntrack entries with that timeout then appear to have just been used.
     pub fn read() -> Self {
         let read = |name: &str| {
             let text = setting(&format!("netfilter/nf_conntrack_{name}"));
@@ -131,8 +131,9 @@ impl<'a> Activity<'a> {
     }
 
     /// Decodes the entry's addresses and port. This is done only on demand, because most entries on
-    /// a busy node belong to connections that ended long ago. It relies on the kernel listing the
-    /// source address before the destination.
+    /// a busy node belong to connections that ended long ago.
+    ///
+    /// The decoding assumes that the kernel lists the source address before the destination.
     pub fn pair(&self) -> Option<Pair> {
         let reply = find(self.entry, &[REPLY])?;
         let mut requested = attributes(find(self.entry, &[ORIGINAL, ADDRESSES])?);
