@@ -11,8 +11,8 @@ use berth_domain::choose::Families;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Allocation, Node, VSwitch};
 
-/// Checks that the node's ENIs have capacity for one more pod interface. A node outside pools whose
-/// instance type is unknown has no limit.
+/// Checks that the node's ENIs have capacity for one more pod interface. There is no limit if the
+/// node is in no pool and its instance type is unknown.
 pub(super) fn check(
     add: &Add,
     node: &Node,

@@ -53,12 +53,14 @@ use tracing::Span;
 /// An ADD that has not been proposed yet fails this long before its caller's deadline, so that the
 /// error still reaches the caller in time.
 pub(crate) const ANSWER_BEFORE_DEADLINE_MS: u64 = 500;
-/// A proposal that is not in a raft entry yet is dropped this long before its caller's deadline,
-/// but never before half of the time has passed. If it committed later, its caller would miss the
-/// result, and it would delay requests whose callers are still waiting.
+/// A proposal that has not been written to the raft log yet is dropped this long before its
+/// caller's deadline. For short deadlines, it is always given at least half of the time.
+///
+/// If the proposal committed any later, its caller would miss the result. It would also delay
+/// requests whose callers are still waiting.
 pub(crate) const COMMIT_BEFORE_DEADLINE_MS: u64 = 250;
-/// How many choices of one ADD the ledger may reject. After that, the caller is told to retry, and
-/// the state is reloaded from the ledger.
+/// The maximum number of times that the ledger may reject the address chosen for one ADD. After
+/// that, the caller is told to retry, and the node's state is reloaded from the ledger.
 pub(crate) const REFUSED_MAX: u32 = 3;
 /// The maximum number of queued ADDs and DELs for one pod interface. A container runtime normally
 /// has only one or two.
@@ -112,8 +114,8 @@ impl World<'_> {
 }
 
 impl CloudWorld<'_> {
-    /// Returns true if the node currently cannot get addresses from this vSwitch, because the cloud
-    /// recently rejected such a request or the vSwitch is misconfigured.
+    /// Returns true if the node currently cannot get addresses from this vSwitch. Either the cloud
+    /// has recently rejected such a request, or the vSwitch is misconfigured.
     fn refuses(&self, node: NodeId, vswitch: VSwitchId, now_ms: u64) -> bool {
         let rests = |scope| self.troubles.rests(scope, now_ms).is_some();
         rests(Scope::VSwitch(vswitch))
@@ -177,8 +179,8 @@ pub enum Effect {
     /// Calls [`EniManagerState::flush`] after the messages that are already in the mailbox, so that
     /// their address requests can be combined.
     FlushSoon,
-    /// Calls [`EniManagerState::restock`] after a short delay. More pods may arrive meanwhile, and
-    /// one cloud API call can serve ten of them.
+    /// Calls [`EniManagerState::restock`] after a short delay. The delay lets more pods arrive, so
+    /// that they can share a cloud API call. One call can assign addresses for ten pods.
     Gather,
     /// Reloads this node's state and this vSwitch's free addresses from the ledger, because the
     /// ledger rejected several choices in a row.
@@ -198,7 +200,7 @@ pub enum Tag {
     },
     /// The proposal allocates several interfaces of one pod together.
     GroupState {
-        /// The number of the interfaces' `BindGroup`.
+        /// The number that identifies the `BindGroup` of these interfaces.
         number: u64,
     },
     /// The proposal starts a cloud job.
@@ -210,8 +212,8 @@ pub enum Tag {
         vswitch: VSwitchId,
         addresses: Vec<IpAddr>,
     },
-    /// The proposal lends these warm (pre-allocated) addresses to the node's agent, for use without
-    /// a leader.
+    /// The proposal lends these warm (pre-allocated) addresses to the node's agent, which can give
+    /// them to pods while there is no leader.
     Lend { addresses: Vec<IpAddr> },
     /// The proposal frees warm (pre-allocated) addresses that the node no longer needs.
     Free {
@@ -238,10 +240,11 @@ pub struct EniManagerState {
     lanes: HashMap<Arc<AttachmentKey>, VecDeque<Work>, RandomState>,
     /// The groups of ADDs that are allocated together, by group number.
     together: BTreeMap<u64, GroupState>,
-    /// The attachments whose queues lost the ADD of a failed group, and must be processed again.
+    /// The pod interfaces whose request queues must be processed again. An ADD was removed from
+    /// each of these queues, because the group that it belonged to had failed.
     cleared: Vec<Arc<AttachmentKey>>,
-    /// The attachments whose ADDs need free addresses that have not been requested yet. `flush`
-    /// sends one request per entry.
+    /// The pod interfaces whose ADDs need free addresses that have not been requested yet, grouped
+    /// by the kind of address. `flush` sends one request for each group.
     wanted: BTreeMap<AskKey, Vec<Arc<AttachmentKey>>>,
     asked: BTreeMap<u64, Asked>,
     jobs: BTreeMap<u64, Job>,

@@ -71,8 +71,9 @@ impl EniManagerState {
         ) {
             return Some(add);
         }
-        // Reject an ADD from before a reboot. It can still get here if it was already proposed when
-        // the new boot was noticed, and the ledger then rejected that proposal.
+        // Reject an ADD from before a reboot. Such ADDs are normally failed as soon as the new boot
+        // is noticed. But this one may already have been proposed by then, and returns here if the
+        // ledger rejected the proposal.
         if let Err(failure) = self.check_order(&add.request.boot, add.request.invoked_at_ms, world)
         {
             add.answer(Err(failure));
@@ -307,9 +308,9 @@ impl EniManagerState {
         Some(del)
     }
 
-    /// Returns whether Kubernetes shows that the attachment's pod was deleted, and the version of
-    /// the reported state that was checked. The result is false if the information is missing or
-    /// too old.
+    /// Returns whether Kubernetes shows that the pod of this interface was deleted. Also returns
+    /// the version of the Kubernetes state that was checked. If that state is missing or too old,
+    /// the pod does not count as deleted.
     pub(super) fn pod_gone(
         &self,
         key: &Arc<AttachmentKey>,

@@ -1,5 +1,5 @@
-//! Handles the results of proposals to the ledger, and the `IpAllocator`s' answers to requests for
-//! free addresses.
+//! Handles two kinds of answers: the ledger's results for proposals, and an `IpAllocator`'s answers
+//! to requests for free addresses.
 
 use super::advance::Search;
 use super::{Asked, Effect, EniManagerState, REFUSED_MAX, Tag, World, chosen, lane_full};
@@ -72,9 +72,9 @@ impl EniManagerState {
         self.run(key, world, out);
     }
 
-    /// Handles the result of an ADD's or DEL's proposal. It replies to the callers, or puts the ADD
-    /// back into its queue to choose again. The caller must then call `run` to continue with the
-    /// queue.
+    /// Handles the ledger's result for an ADD or DEL. It either replies to the callers, or puts the
+    /// ADD back into its queue to choose another address. Call `run` afterwards to continue with
+    /// the queue.
     pub(super) fn settle(
         &mut self,
         (key, number): (&Arc<AttachmentKey>, u64),
@@ -100,8 +100,9 @@ impl EniManagerState {
         }
     }
 
-    /// Handles the ledger's result for an ADD, and replies to its callers. Instead, it returns the
-    /// ADD if the ledger rejected the choice and another choice may succeed.
+    /// Handles the ledger's result for an ADD. Normally this replies to the ADD's callers and
+    /// returns `None`. If the ledger rejected the chosen address but another one may succeed, it
+    /// returns the ADD for another attempt.
     fn add_committed(
         &mut self,
         mut add: Box<Add>,
@@ -144,8 +145,9 @@ impl EniManagerState {
                 result: Err(refusal),
                 ..
             }) => return self.add_refused(add, (choice, refusal), world, out),
-            // Return the addresses only if the proposal certainly failed. An unknown outcome means
-            // that the leader's term has ended, which cancels all address reservations anyway.
+            // Give the addresses back only if the proposal certainly failed. If its outcome is
+            // unknown, this server is no longer the leader, and that cancels all address
+            // reservations anyway.
             Err(failure) => {
                 if failure.is_certain() && !planted::has(Planted::PromiseKept) {
                     self.put_back(choice, out);
@@ -194,7 +196,8 @@ impl EniManagerState {
     pub(super) fn del_committed(&mut self, del: Del, committed: Committed) {
         let answer = committed.and_then(|answer| released(&answer));
         for (number, job) in del.jobs.iter().enumerate() {
-            // If several GCs waited for this release, count it only for the first.
+            // Several CNI GC requests may have waited for this release. Count it as released only
+            // for the first of them.
             let own = answer.clone().map(|released| Released {
                 released: released.released && number == 0,
                 ..released
@@ -204,9 +207,9 @@ impl EniManagerState {
         del.answer(answer);
     }
 
-    /// Records the result of one release that belongs to the GC `number`, and replies to the GC
-    /// after its last release. An attachment that has been allocated again meanwhile is skipped
-    /// without an error.
+    /// Records the result of one release for the CNI GC request with this `number`. After the
+    /// request's last release, it sends the reply. If the interface has been allocated again in the
+    /// meantime, it is skipped without an error.
     fn collected(&mut self, number: u64, answer: Releasing) {
         let Some(job) = self.jobs.get_mut(&number) else {
             return;
@@ -266,8 +269,8 @@ impl EniManagerState {
         }
     }
 
-    /// Removes and returns the request's next attachment whose ADD is still waiting for addresses
-    /// of this kind.
+    /// Takes the next pod interface from the list in `asked`. Interfaces are skipped if their ADD
+    /// is no longer waiting for the kind of address that was requested.
     fn next_asking(&self, asked: &mut Asked) -> Option<Arc<AttachmentKey>> {
         while let Some(key) = asked.keys.pop_front() {
             let front = self.lanes.get(&key).and_then(VecDeque::front);
@@ -296,8 +299,8 @@ impl EniManagerState {
         self.put_front(key, add);
     }
 
-    /// Handles an ADD that got no address from its request. It asks again, tries the next candidate
-    /// vSwitch, or fails.
+    /// Handles an ADD for which the vSwitch granted no address. The ADD asks the same vSwitch
+    /// again, tries the next candidate vSwitch, or fails.
     fn not_granted(
         &mut self,
         key: &Arc<AttachmentKey>,

@@ -1,9 +1,10 @@
 //! Allocates addresses for several interfaces of a pod atomically: either all of them get an
 //! address, or none does.
 //!
-//! Each interface has its own ADD, which is queued and decided like any other. Its choice is then
-//! stored here until all ADDs of the group have one, and a single command proposes them all. If any
-//! ADD fails for any reason, the [`BindGroup`] records that, and the others fail too.
+//! Each interface has its own ADD, which is queued and decided like any other. The chosen addresses
+//! are stored here until every ADD of the group has made its choice. A single command then proposes
+//! all of them. If one ADD fails for any reason, the [`BindGroup`] records the failure, and the
+//! other ADDs fail too.
 
 use super::{Effect, EniManagerState, Tag, World};
 use crate::eni_manager::choice::interfaces::is_same_place;
@@ -24,8 +25,8 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct GroupState {
     group: Arc<BindGroup>,
-    /// The group's attachments. Each has its choice of addresses from when that is made until it is
-    /// proposed.
+    /// The pod interfaces in the group, each with its chosen addresses. The choice is `None` before
+    /// it has been made, and again after it has been proposed.
     members: Vec<(Arc<AttachmentKey>, Option<Choice>)>,
 }
 
@@ -175,9 +176,9 @@ impl EniManagerState {
         }
     }
 
-    /// Removes the failed groups, returns their chosen addresses, and fails their remaining ADDs.
-    /// The affected queues are only noted in `cleared` and processed later, because the caller may
-    /// be in the middle of processing one.
+    /// Removes the failed groups, gives back their chosen addresses, and fails their remaining
+    /// ADDs. The affected request queues are not processed here, because the caller may be in the
+    /// middle of processing one. They are added to `cleared` for later.
     fn clear_failed(&mut self, out: &mut Vec<Effect>) {
         let failed = |_: &u64, one: &mut GroupState| one.group.failure().is_some();
         let failed: Vec<_> = self.together.extract_if(.., failed).collect();
@@ -242,9 +243,9 @@ impl EniManagerState {
         });
     }
 
-    /// Handles an interface that was to be allocated in advance, but whose own ADD has been served
-    /// meanwhile. It copies that allocation's parameters, so that the ledger treats the command as
-    /// a repeat.
+    /// Handles a race for an interface that is being allocated in advance, before its own ADD. That
+    /// ADD may have arrived and been served in the meantime. If so, this copies the existing
+    /// allocation's parameters into `bind`, so that the ledger treats the command as a repeat.
     fn as_asked_for(&self, bind: &mut Bind) {
         let row = self.allocations.get(&bind.key);
         if let Some(row) = row.filter(|row| row.boot == bind.boot)
@@ -294,7 +295,8 @@ impl EniManagerState {
         keys.iter().for_each(|key| self.run(key, world, out));
     }
 
-    /// Puts a proposed ADD back into the state of waiting for its group, with the same choice.
+    /// Resets an ADD that was already proposed, so that it waits for the rest of its group again.
+    /// The ADD keeps its chosen addresses.
     fn keep_choice(&mut self, key: &Arc<AttachmentKey>, out: &mut Vec<Effect>) {
         let Some(lane) = self.lanes.get_mut(key) else {
             return;

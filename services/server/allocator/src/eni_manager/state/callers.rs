@@ -41,8 +41,9 @@ impl EniManagerState {
         self.enqueue_add(Box::new(Add { callers, ..add }), world, out);
     }
 
-    /// Rejects an ADD that comes from another machine with this node's name, or from before a
-    /// reboot. The first ADD of a new boot also fails the waiting ADDs of other boots.
+    /// Rejects an ADD if it comes from another machine that uses this node's name, or from before a
+    /// reboot. If this is the first ADD of a new boot, the waiting ADDs of other boots are failed
+    /// too.
     pub(super) fn hear_request(
         &mut self,
         request: &Allocate,
@@ -76,8 +77,8 @@ impl EniManagerState {
             Work::Del(_) => None,
         });
         sessions.check_machine(&self.node, boot, machine, bound.chain(waiting))?;
-        // Do not record a boot that is known to have ended. An agent still delivers the queued DELs
-        // of its earlier boots.
+        // Do not record a boot that is known to have ended. Calls from such boots still arrive,
+        // because an agent delivers the DELs that it queued before rebooting.
         let session = world.view.session(self.node.id);
         if !session.is_some_and(|row| row.has_ended(boot)) {
             let call = Call { boot, uptime_ms };
@@ -103,9 +104,9 @@ impl EniManagerState {
         }
     }
 
-    /// Rejects a call whose boot ID differs from that of the node's live agent. Such a call comes
-    /// from another machine with the same node name, and could release the addresses of running
-    /// pods.
+    /// Rejects a call whose boot ID differs from the boot ID of the node's running agent. Such a
+    /// call must come from another machine with the same node name. It could otherwise release the
+    /// addresses of running pods.
     pub(super) fn check_agent(&self, boot: &BootId, world: World<'_>) -> Result<(), Failure> {
         let seen = Sighting {
             machine: "",
@@ -128,8 +129,8 @@ impl EniManagerState {
         }
     }
 
-    /// Builds the state of a new ADD, which has no callers yet, and records the pod annotations
-    /// that came with it.
+    /// Builds the state of a new ADD, and records the pod annotations that came with the request.
+    /// The list of callers that await the result is left empty.
     pub(super) fn taken_in(
         &self,
         request: Arc<Allocate>,
@@ -185,9 +186,9 @@ impl EniManagerState {
         self.run(&key, world, out);
     }
 
-    /// Fails the waiting ADDs from other boots than `boot`, because their sandboxes are gone. If
-    /// such an ADD were served later, it would look like the pod's newest sandbox, and take the
-    /// address from the running one.
+    /// Fails the waiting ADDs that come from any boot other than `boot`, because their sandboxes
+    /// are gone. If such an ADD were served later, its sandbox would look like the pod's newest
+    /// one. It would then take the address from the sandbox that is really running.
     fn end_other_boots(&mut self, boot: &BootId, world: World<'_>, out: &mut Vec<Effect>) {
         let waits = |lane: &VecDeque<Work>| lane.iter().any(|work| is_over(work, boot));
         let over = self.lanes.iter().filter(|(_, lane)| waits(lane));
@@ -211,8 +212,8 @@ impl EniManagerState {
     }
 }
 
-/// Returns the monotonic time until which a request is still worth writing to the raft log, if its
-/// caller has `deadline_ms` left.
+/// Returns the monotonic time after which a request is no longer worth writing to the raft log.
+/// `deadline_ms` is how much longer the caller will wait.
 pub(super) fn until_ms(deadline_ms: u64, world: World<'_>) -> u64 {
     let left_ms = deadline_ms - COMMIT_BEFORE_DEADLINE_MS.min(deadline_ms / 2);
     world.now_ms.saturating_add(left_ms)

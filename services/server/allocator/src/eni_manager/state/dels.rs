@@ -24,16 +24,17 @@ impl EniManagerState {
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
-        // Record the DEL's boot only if the DEL names this node. A DEL that was routed here by its
-        // attachment alone reveals nothing about this node's boots.
+        // Record the DEL's boot ID only if the DEL names this node. Otherwise the DEL was routed
+        // here just because its interface is allocated on this node. Its boot ID then says nothing
+        // about this node.
         let is_named = request
             .node
             .iter()
             .any(|name| self.node.name.is_said(name.as_str()));
         let machine = request.machine.as_ref();
-        // Acknowledge a DEL from another machine without releasing anything. The runtime of a
-        // cloned machine deletes the sandboxes on its copied disk, which are still running on the
-        // original.
+        // If the DEL comes from another machine, acknowledge it but release nothing. This happens
+        // when a machine is cloned. The clone's runtime deletes the sandboxes that it finds on the
+        // copied disk, but they are still running on the original machine.
         if is_named
             && self
                 .hear(&request.boot, request.invoked_at_ms, machine, world)
@@ -62,11 +63,12 @@ impl EniManagerState {
         }
     }
 
-    /// Returns the attachments that a DEL applies to. An exact match is preferred. Otherwise it
-    /// returns the sandbox's matching attachments, whatever their network was called at the ADD.
+    /// Returns the attachments (pod interfaces) that a DEL should release. An exact match is
+    /// preferred. Otherwise it returns the sandbox's attachments that match apart from the network
+    /// name, which may have changed since the ADD.
     ///
-    /// If there are none, it returns the DEL's exact key, so that the ledger remembers the DEL and
-    /// rejects a late ADD.
+    /// If nothing matches, it returns the DEL's own key. The ledger then remembers the DEL, and
+    /// rejects an ADD that arrives late.
     fn meant(&self, named: &Named) -> Vec<Arc<AttachmentKey>> {
         let exact = named.key();
         let is_here = |key: &AttachmentKey| {
@@ -168,8 +170,9 @@ impl EniManagerState {
     }
 }
 
-/// Tries to merge `del` into an equivalent DEL that is queued after the last ADD. Returns `del` if
-/// there is none. The order of DELs between two ADDs does not matter.
+/// Tries to merge `del` into an equivalent DEL that is already queued, and returns `del` if there
+/// is none. Only DELs after the last ADD are considered. Merging is safe there, because the order
+/// of consecutive DELs does not matter.
 fn join(lane: &mut VecDeque<Work>, del: Del) -> Option<Del> {
     let mut left = del;
     for work in lane.iter_mut().rev() {
@@ -196,9 +199,9 @@ fn as_one(all: Vec<Released>) -> Released {
     }
 }
 
-/// Returns true if a GC should release this allocation. A GC only covers its own network, because
-/// its list of valid attachments says nothing about other networks, even if one of them was just
-/// renamed.
+/// Returns true if a CNI GC should release this allocation. A GC lists the valid attachments of one
+/// network only, so allocations of other networks are never released. That holds even if the
+/// network was just renamed.
 fn is_stale(row: &Allocation, request: &Collect) -> bool {
     let key = &row.key;
     let is_later = row.boot == request.boot && row.invoked_at_ms > request.invoked_at_ms;

@@ -81,8 +81,9 @@ impl EniManagerState {
         all.copied().collect()
     }
 
-    /// Adjusts an ADD's decision for problems that audits found in the cloud. The ADD waits if its
-    /// address is unusable, and a "node full" error explains any reduced capacity.
+    /// Adjusts an ADD's decision for problems that audits have found in the cloud. If the chosen
+    /// address is unusable, the ADD waits. If the node is full because its capacity was reduced,
+    /// the error explains that.
     pub(super) fn with_drift(&self, add: &Add, decision: Decision, world: World<'_>) -> Decision {
         match &decision {
             Decision::Bind(choice) if let Some(failure) = self.unusable(add, choice, world) => {
@@ -101,8 +102,9 @@ impl EniManagerState {
         }
     }
 
-    /// Returns the reason why the pod must wait, although its static address is already on this
-    /// node. A repeated ADD never waits, because it just gets its existing allocation.
+    /// Checks whether a static address that is already on this node can be used yet. If not,
+    /// returns the reason why the pod must wait. A repeated ADD never waits, because it just gets
+    /// its existing allocation.
     fn unusable(&self, add: &Add, choice: &Choice, world: World<'_>) -> Option<Failure> {
         let id = choice
             .eni
@@ -152,9 +154,9 @@ impl EniManagerState {
         }
     }
 
-    /// Marks an ENI in the planner's input as closed or stuck if an audit found a problem with it.
-    /// An ENI that is only waiting for new security groups stays open, because that update takes a
-    /// single call.
+    /// Tells the planner to avoid an ENI if an audit found a problem with it, by setting its status
+    /// to `Closed` or `Stuck`. An ENI that is only waiting for new security groups stays `Open`,
+    /// because that update takes just one call.
     pub(super) fn mark_drift(
         &self,
         usage: &mut EniUsage,
@@ -164,8 +166,9 @@ impl EniManagerState {
     ) {
         let row = &eni.row;
         let drift = &troubles.drift;
-        // Detect a primary address that has lost its IPv6 partner. A primary address cannot be
-        // unassigned, so the whole ENI must go.
+        // Check whether the IPv6 address that was paired with the ENI's primary address is missing
+        // in the cloud. A primary address cannot be unassigned, so the whole ENI must then be
+        // removed.
         let mut removable = eni.warm.iter().filter(|at| **at != row.primary);
         let is_unpaired =
             removable.clone().any(|at| eni.missing.contains(at)) && !removable.any(IpAddr::is_ipv4);
@@ -182,8 +185,8 @@ impl EniManagerState {
             usage.status = Status::Closed;
             eni.is_dispensable = !self.carries_members(row);
         } else if is_open && (is_outdated || troubles.bad_vswitch(row.vswitch).is_some()) {
-            // Keep the ENI if it stores idle static addresses. If the settings are wrong, there may
-            // be no other ENI to move them to.
+            // Keep the ENI if it holds static addresses that no pod is using. While the settings
+            // are wrong, there may be no other ENI to move those addresses to.
             usage.status = if usage.parked > 0 {
                 Status::Stuck
             } else {
@@ -204,9 +207,11 @@ impl EniManagerState {
         work.any(|work| matches!(work, Work::Add(add) if matches!(add.phase, Phase::Parked(_))))
     }
 
-    /// Returns true if an ENI must be detached instead of deleted. That applies to a broken ENI
-    /// that keeps other VPC resources from taking a claim's address, and to an ENI that may have
-    /// the address of a claim lost in a recovery.
+    /// Returns true if an ENI must only be detached, because deleting it could lose a claim's
+    /// address. There are two such cases:
+    /// - The ENI is broken, but its primary address belongs to a claim. While the ENI exists, no
+    ///   other VPC resource can take that address.
+    /// - The ENI may have the address of a claim that was lost in a recovery.
     pub(super) fn guards_claim(&self, eni: EniNumber, world: World<'_>) -> bool {
         let (Some(row), Some(cloud)) = (self.supply.enis.get(&eni), world.cloud) else {
             return false;

@@ -15,9 +15,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// A large offset that is added to each vSwitch's count of free addresses, so that the model never
-/// sees it as exhausted. The count lags, so it is only used to rank vSwitches. Only the
-/// `IpAllocator`'s answer shows that one is really exhausted.
+/// A large offset that is added to each vSwitch's count of free addresses, so that the planner
+/// never considers a vSwitch exhausted. The count can be out of date, so it is used only to rank
+/// vSwitches. A vSwitch counts as exhausted only when its `IpAllocator` says so.
 const PLENTY: u64 = 1 << 32;
 
 impl EniManagerState {
@@ -26,8 +26,9 @@ impl EniManagerState {
     pub(super) fn inventory(&self, world: World<'_>) -> Option<Inventory> {
         let spec = world.spec_of(&self.node)?;
         let cloud = world.cloud?;
-        // After a recovery, plan nothing until the first audit. A job could choose addresses that
-        // the lost cluster had put on other ENIs, and so prevent those ENIs from being adopted.
+        // After a recovery, plan nothing until the first audit of the cloud has run. The ledger may
+        // not know about addresses that were put on ENIs after the backup. A new job could choose
+        // one of those addresses, which would prevent its ENI from being adopted.
         if cloud.troubles.unaudited.is_none()
             && world.view.cloud_gate().may_be_behind(world.ledger_ms())
         {
@@ -175,8 +176,9 @@ impl EniManagerState {
         }
     }
 
-    /// Returns the ENIs that occupy a slot on the node, although the ledger does not list them for
-    /// it. Their creation is only proposed so far, or they are moving to another node.
+    /// Returns the ENIs that take up a slot on the node, although the ledger does not list them as
+    /// the node's. Either their creation has only been proposed so far, or they are moving to
+    /// another node.
     fn enis_in_transit(&self, world: World<'_>) -> Vec<EniUsage> {
         let coming = self.supply.proposed.values().filter_map(|one| match one {
             Proposed::Action(Action::Fetch {

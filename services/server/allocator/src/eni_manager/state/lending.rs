@@ -18,8 +18,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tracing::Span;
 
-/// The pause before lending is tried again after the ledger rejected it. That happens if the
-/// addresses were taken meanwhile, or the agent's session has ended.
+/// The pause before retrying after the ledger has refused to lend addresses to the agent. The
+/// ledger refuses if the addresses were taken in the meantime, or if the agent's session has ended.
 const REST_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
@@ -33,8 +33,9 @@ pub(super) struct Lending {
 // === impl EniManagerState ===
 
 impl EniManagerState {
-    /// Returns a choice that uses the lent addresses which the agent offered with this ADD, if they
-    /// suit the plan. The offer is ignored once the ledger has rejected a choice for this ADD.
+    /// The agent may offer addresses with an ADD, from those that were lent to it. Returns a choice
+    /// that uses these addresses if they suit the plan. The offer is ignored once the ledger has
+    /// rejected a choice for this ADD.
     pub(super) fn offered(&self, add: &Add, plan: &Plan, world: World<'_>) -> Option<Choice> {
         let offered = &add.request.offered;
         if offered.is_empty() || add.refused > 0 || !plan.requested.is_empty() {
@@ -56,8 +57,8 @@ impl EniManagerState {
     }
 
     /// Lends warm (pre-allocated) addresses to the agent, up to the number that the node keeps warm
-    /// anyway. Nothing is lent while pods are waiting for addresses on this node, or from a vSwitch
-    /// that is short of addresses.
+    /// anyway. Nothing is lent while pods on this node are waiting for addresses. A vSwitch that is
+    /// short of addresses is skipped.
     pub(super) fn lend(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
         let waits = self.supply.needs().next().is_some() || !self.wanted.is_empty();
         if self.lending.is_under_way || waits || world.now_ms < self.lending.rest_until_ms {
@@ -115,12 +116,13 @@ impl EniManagerState {
         });
     }
 
-    /// Asks the agent to return its lent addresses if an ADD is waiting and no cloud job will
-    /// supply an address. The agent offers a lent address only when an ADD starts, so a waiting ADD
-    /// cannot get one otherwise.
+    /// Asks the agent to return the addresses lent to it, if an ADD is waiting and no cloud job
+    /// will supply an address. The agent offers a lent address only at the start of an ADD. An ADD
+    /// that is already waiting has no other way to get one.
     ///
-    /// For an ADD that waits for its static address, this is needed only if `is_awaited` is true,
-    /// meaning that the plan needs the place of a lent or cooling address.
+    /// An ADD that waits for its static address needs a free place on an ENI instead. It causes a
+    /// recall only if `is_awaited` is true, which means that a lent or recently released address
+    /// occupies the place that it needs.
     pub(super) fn recall_for_waiting(&self, is_awaited: bool, world: World<'_>) {
         let supply = &self.supply;
         let is_stuck = world
