@@ -32,8 +32,8 @@ use std::sync::Arc;
 /// The maximum number of trunk member ENIs that one node creates at the same time. Other ENIs are
 /// already limited by the node's ENI slots.
 pub(super) const CREATES_MAX: usize = 4;
-/// The maximum number of address sets (one per pod) in one cloud job, which is the limit of one API
-/// call. A call that assigns only IPv4 addresses accepts more.
+/// The maximum number of address sets (one per pod) that one cloud job adds. This is the limit of a
+/// single API call. A call that assigns only IPv4 addresses has a higher limit.
 const SETS_PER_JOB: u32 = 10;
 /// The minimum age at which an unused ENI is deleted, because a recently needed ENI is likely to be
 /// needed again. The limit does not apply if pods are waiting for the ENI's slot or addresses.
@@ -83,8 +83,9 @@ pub(super) enum Proposed {
 pub(super) struct Incoming {
     pub claim: Arc<Claim>,
     pub need: Need,
-    /// The sort key for getting room on an ENI, lowest first. It has whether the address is still
-    /// safe on its old ENI, and the time at which its ADD arrived.
+    /// Determines the order in which incoming addresses get room on an ENI, lowest first. The first
+    /// element is true if the address is still safe on its old ENI, so addresses that are on no ENI
+    /// go first. The second element is the time at which the ADD arrived.
     pub rank: (bool, u64),
 }
 
@@ -96,28 +97,30 @@ pub(super) struct Supply {
     pub waiting: BTreeMap<Arc<AttachmentKey>, Need>,
     /// The ADDs that are waiting for their static address to be moved here.
     pub incoming: BTreeMap<Arc<AttachmentKey>, Incoming>,
-    /// The ENIs that get no new pods, because their slots are needed. See [`Planner::vacating`].
+    /// The ENIs that are being emptied, because their slots are needed for other ENIs. They get no
+    /// new pods. See [`Planner::vacating`].
     pub vacating: BTreeSet<EniNumber>,
     /// The planned jobs that are not in the ledger yet, by the number of their address request or
     /// proposal.
     pub proposed: BTreeMap<u64, Proposed>,
     /// The vSwitches that recently had no free address, and how long to avoid asking each again.
     dry: BTreeMap<VSwitchId, Dry>,
-    /// The node's ENIs. They are updated from the actor's mailbox, so that they are consistent with
-    /// its copy of the addresses. The term's shared view may be ahead of both.
+    /// The node's ENIs. They are updated from the same messages as the actor's copy of the
+    /// addresses, so the two are always consistent. The leader's shared view of the ledger may be
+    /// newer than both.
     pub enis: BTreeMap<EniNumber, Arc<Eni>>,
     /// The node's cloud jobs, updated in the same way as `enis`. This includes jobs that move an
     /// ENI to another node, as long as it is still here.
     pub jobs: BTreeMap<JobId, Arc<Job>>,
-    /// The jobs that were already reported as urgent, each with whether that was for a static
-    /// address.
+    /// The jobs that have already been reported to the cloud actor as urgent. The flag is true if
+    /// the report was for a static address.
     hurried: BTreeSet<(JobId, bool)>,
     /// The monotonic time before which no new job is started.
     rest_until_ms: u64,
     /// Maps each ENI to the monotonic time at which it is old enough to be deleted.
     old_at_ms: BTreeMap<EniNumber, u64>,
-    /// The time of the last ENI quota error for which this node has already asked the nodes to
-    /// delete unused ENIs.
+    /// The time of the last ENI quota error that this node has reacted to. It reacts by asking all
+    /// nodes to delete unused ENIs.
     pub room_asked_ms: Option<u64>,
     /// The monotonic time until which the node pre-allocates no addresses, because it has deleted
     /// ENIs to free quota for a waiting pod.
@@ -129,8 +132,8 @@ pub(super) struct Supply {
 #[derive(Clone, Debug)]
 struct Dry {
     until_ms: u64,
-    /// The monotonic time until which the vSwitch is assumed to have no addresses even after
-    /// reclaiming other nodes' warm (pre-allocated) ones.
+    /// The monotonic time until which the vSwitch is treated as completely exhausted. Until then,
+    /// even taking back other nodes' warm (pre-allocated) addresses is assumed not to help.
     scarce_until_ms: u64,
     why: Failure,
 }
@@ -229,8 +232,8 @@ impl Supply {
             .chain(self.incoming.values().map(|one| &one.need))
     }
 
-    /// Returns an urgency notice for each job that adds addresses to the node, unless the same
-    /// notice was already returned.
+    /// Returns a notice for each job that adds addresses to the node, to tell the cloud actor that
+    /// the job is urgent. Each notice is returned only once.
     pub(crate) fn hurry(&mut self, is_static: bool) -> Vec<Urgent> {
         self.hurried.retain(|(id, _)| self.jobs.contains_key(id));
         let brings = self.jobs.values().filter(|job| job.work.brings());

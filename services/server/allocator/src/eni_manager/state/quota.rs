@@ -7,13 +7,13 @@ use crate::eni_manager::supply::{self, Action, CREATES_MAX};
 use berth_domain::id::NodeId;
 use berth_domain::row::Work;
 
-/// How long a node that has deleted ENIs for another node stops pre-allocating addresses. This lets
-/// the waiting node use the freed quota first.
+/// How long a node stops pre-allocating addresses after it has deleted ENIs to free quota for
+/// another node. The pause lets the other node use the freed quota first.
 const SPARED_MS: u64 = 60_000;
 
 impl EniManagerState {
-    /// Asks the nodes to delete unused ENIs, if this node has waiting pods and has hit the
-    /// account's ENI quota. It asks once for each rejection by the cloud.
+    /// Asks all nodes to delete unused ENIs, if this node has waiting pods and has hit the
+    /// account's ENI quota. The request is sent once for each quota error from the cloud.
     pub(super) fn ask_for_room(
         &mut self,
         cloud: CloudWorld<'_>,
@@ -55,9 +55,9 @@ impl EniManagerState {
         else {
             return 0;
         };
-        // Keep the ENIs that a waiting or scheduled pod of this node can use. An ENI with another
-        // vSwitch or other security groups is deleted, even if it is this node that needs the
-        // quota.
+        // Keep the ENIs that a waiting or scheduled pod on this node can use. Other unused ENIs,
+        // which have the wrong vSwitch or security groups, are deleted. That applies even if this
+        // node is the one that needs the quota.
         let spec = &inventory.model.spec;
         let expected = self.expected(spec, world);
         let expects_ordinary = expected.ordinary > self.warm.stock().lent_sets();

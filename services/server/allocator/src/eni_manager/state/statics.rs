@@ -1,10 +1,12 @@
-//! Moves a static address to its pod's node. It makes room on an ENI here, unassigns the address
-//! from its old ENI, and assigns it here. If the pod has a dedicated ENI, a single cloud job moves
-//! the ENI with its address.
+//! Moves a static address to the node where its pod is starting. There are three steps: make room
+//! on an ENI of this node, unassign the address from its old ENI, and assign it here. If the pod
+//! has a dedicated ENI, a single cloud job moves the ENI together with its address.
 //!
-//! Room is made first, because any resource in the VPC could take the address while it is on no
-//! ENI. The ledger does not record the move. Each step follows from where the address currently is,
-//! so any leader can continue when the pod's ADD is retried.
+//! Room is made first to keep the time short in which the address is on no ENI. During that time,
+//! any resource in the VPC could take it.
+//!
+//! The ledger does not record the progress of the move. The next step always follows from where the
+//! address currently is. So any leader can continue the move when the pod's ADD is retried.
 
 use super::{Effect, EniManagerState, World};
 use crate::eni_manager::choice::{Move, Source};
@@ -20,9 +22,9 @@ use berthd_replica::failure::Failure;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The interval at which an ADD retries while its static address is being moved. Polling is needed,
-/// because nothing signals the end of the pause after a rejection by the cloud. That pause lasts at
-/// least this long.
+/// How often an ADD is retried while its static address is being moved. After the cloud rejects a
+/// call, Berth pauses for at least this long. No event signals the end of that pause, so the ADD
+/// must poll.
 const RETRY_MS: u64 = 2_000;
 /// The maximum number of static addresses that move to one node at the same time. This is as many
 /// as one cloud API call accepts.
@@ -59,8 +61,9 @@ impl EniManagerState {
                 Ok(())
             }
         };
-        // Watch the claim only if its address can move here. The router does not store a watched
-        // address on a detached ENI, so watching would leave it unprotected.
+        // Watch the claim only if its address can move here. The router protects unused static
+        // addresses by putting them on detached ENIs, but it skips watched claims. Watching an
+        // address that cannot move would therefore leave it unprotected.
         out.extend(moving.is_ok().then(|| Effect::Watch(claim.name.clone())));
         let failure = match moving {
             Err(failure) if claim.lost.is_none() => failure,
@@ -183,9 +186,9 @@ impl EniManagerState {
         Ok(())
     }
 
-    /// Returns how many of the static addresses that this node is waiting for are currently moving.
-    /// Addresses that another resource has taken, or whose job is stuck, do not count, so that they
-    /// do not block the others.
+    /// Counts the static addresses that are currently moving to this node. An address does not
+    /// count if another cloud resource has taken it, or if its job is stuck. Such addresses would
+    /// otherwise block the other moves.
     fn in_transit(&self, world: World<'_>) -> usize {
         let moves = |claim: &Claim| match world.view.standing(claim) {
             Standing::Moves(id) => world
@@ -214,9 +217,11 @@ impl EniManagerState {
             .filter(|inventory| !inventory.is_blocked && !is_refused)
     }
 
-    /// Returns the claim's dedicated ENI if it can be moved to this node as a whole. It must be
-    /// intact and match the ENI that this node would create. There must also be no delayed detach
-    /// call that could remove it from this node again.
+    /// Returns the claim's dedicated ENI if the whole ENI can be moved to this node. That requires
+    /// three things:
+    /// - The ENI is intact.
+    /// - It has the same settings as the ENI that this node would create.
+    /// - No delayed detach call could remove it from this node again.
     fn movable_eni<'a>(
         &self,
         claim: &Claim,
@@ -235,8 +240,8 @@ impl EniManagerState {
                 Some(Flaw::Deleted | Flaw::Regrouped)
             )
             && drift.missing_on(row.number).next().is_none();
-        // Require all pools to have the same tags, because the ledger does not record which pool's
-        // tags an ENI has.
+        // The ENI must have the tags of this node's pool, but the ledger does not record which tags
+        // it has. So allow the move only if all pools use the same tags.
         let is_alike = world
             .view
             .pools()
@@ -287,9 +292,9 @@ impl EniManagerState {
         self.begin_move(vec![claim.id], node, plan, world, out);
     }
 
-    /// Proposes a cloud job for one step of moving the claims' addresses. Does nothing if a step
-    /// for one of them is already proposed. It also does nothing just after the ledger rejected a
-    /// job, because immediate retries could loop forever.
+    /// Proposes a cloud job for one step of moving the claims' addresses. Does nothing if a step is
+    /// already proposed for any of the claims. It also does nothing for a short time after the
+    /// ledger has rejected a job, because immediate retries could loop forever.
     fn begin_move(
         &mut self,
         claims: Vec<ClaimId>,

@@ -16,9 +16,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 use tracing::Span;
 
-/// How long a cloud job's request for addresses waits while the vSwitch reclaims other nodes' warm
-/// (pre-allocated) addresses. This is longer than the 30 s for which the vSwitch itself waits for
-/// them.
+/// How long a cloud job's request for addresses may wait. An exhausted vSwitch takes back other
+/// nodes' warm (pre-allocated) addresses, and waits up to 30 s for them. This timeout is a little
+/// longer than that.
 const SCARCE_WAIT_MS: u64 = 35_000;
 
 /// The pods that are scheduled to the node, but whose ADD has not arrived yet.
@@ -26,7 +26,8 @@ const SCARCE_WAIT_MS: u64 = 35_000;
 pub(super) struct Expected {
     /// The number of pods that can use the pool's warm (pre-allocated) addresses.
     pub ordinary: u32,
-    /// The requirements of the pods that need an ENI with another vSwitch or other security groups.
+    /// The requirements of the remaining pods. Each of these needs an ENI whose vSwitch or security
+    /// groups differ from the pool's.
     pub others: Vec<Need>,
 }
 
@@ -69,7 +70,8 @@ impl EniManagerState {
         let expected = self.expected(spec, world);
         let (wanted, surplus) = self.warm_target(inventory, expected.ordinary, world.now_ms);
         let mut planner = Planner::new(inventory);
-        // The result is ignored, because each ADD reports its own lack of capacity.
+        // Ignore the result. If there is no room for a static address, the ADD that needs the
+        // address reports the error itself.
         self.plan_incoming(&mut planner);
         let mut waiting: Vec<&Need> = self.supply.waiting.values().collect();
         // Plan the pods with the fewest options first.
@@ -85,8 +87,8 @@ impl EniManagerState {
         }
         let vacating = std::mem::take(&mut planner.vacating);
         if !self.supply.vacating.is_subset(&vacating) {
-            // An ENI is no longer being vacated. Wake up again, because a waiting ADD may now use
-            // its addresses.
+            // An ENI that was being emptied to free its slot is open to pods again. Schedule
+            // another pass, because a waiting ADD may now be able to use its addresses.
             out.push(Effect::WakeAt(world.now_ms + 1));
         }
         self.supply.vacating = vacating;
@@ -100,8 +102,9 @@ impl EniManagerState {
         self.recall_for_waiting(is_awaited, world);
     }
 
-    /// Returns how many address sets the pool's ordinary ENIs should keep warm (pre-allocated), and
-    /// how many should be released now. Addresses that are lent to the agent count as warm.
+    /// Returns two numbers of address sets (one set per pod): how many the node should keep warm
+    /// (pre-allocated), and how many it should release now. Only ENIs with the pool's default
+    /// settings are considered. Addresses that are lent to the agent count as warm.
     fn warm_target(&mut self, inventory: &Inventory, expected: u32, now_ms: u64) -> (u32, u32) {
         let spec = &inventory.model.spec;
         let ordinary = inventory
@@ -162,15 +165,15 @@ impl EniManagerState {
         expected
     }
 
-    /// Schedules a wake-up for the next time at which another cloud job may become possible without
-    /// any other event.
+    /// Schedules a wake-up for the next time at which a pause or an age limit expires. A new cloud
+    /// job may become possible then, but no other event would wake the actor.
     fn schedule_retry(&self, cloud: CloudWorld<'_>, now_ms: u64, out: &mut Vec<Effect>) {
         out.extend(self.supply.next_try_ms(now_ms).map(Effect::WakeAt));
         if self.supply.waiting.is_empty() {
             return;
         }
-        // Wake up when the pause after a rejection by the cloud ends. The rejected job is gone, so
-        // no job's completion would wake the actor.
+        // After the cloud rejects a job, the node pauses. Wake up when that pause ends. The
+        // rejected job no longer exists, so there is no job whose completion would wake the actor.
         let rest_ends_ms = cloud.troubles.next_end_ms(self.node.id, now_ms);
         out.extend(rest_ends_ms.map(Effect::WakeAt));
         if !self.supply.jobs.is_empty() {
@@ -293,9 +296,9 @@ impl EniManagerState {
                 result: Ok(Outcome::Job(job)),
                 ..
             }) => {
-                // Mark every step of a static address's move as urgent. A job that deletes a
-                // claim's ENI does not refer to the claim, so the cloud actor cannot see that a pod
-                // is waiting for it.
+                // If the job is a step in moving a static address, tell the cloud actor that it is
+                // urgent. The cloud actor cannot always see that by itself: a job that deletes a
+                // claim's ENI does not mention the claim.
                 let is_move = matches!(begun, Some(Proposed::Move { .. }));
                 let urgent = Urgent {
                     job,
@@ -328,9 +331,9 @@ impl EniManagerState {
         }
     }
 
-    /// Releases warm (pre-allocated) addresses to a vSwitch that has run out, except those needed
-    /// for pods already scheduled here. Returns false if none are released. See
-    /// [`supply::yielded`].
+    /// Gives warm (pre-allocated) addresses back to a vSwitch that has run out of free ones. The
+    /// node keeps enough for the pods that are already scheduled to it. Returns false if no
+    /// addresses are given back. See [`supply::yielded`].
     pub(crate) fn on_yield(
         &mut self,
         vswitch: VSwitchId,

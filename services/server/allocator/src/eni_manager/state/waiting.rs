@@ -63,8 +63,9 @@ impl EniManagerState {
             add.answer(Err(failure));
             return None;
         }
-        // Request planning only for a new ADD. Code that retries a waiting ADD plans afterwards
-        // anyway, and a request on every retry would loop forever.
+        // Request planning only if the ADD is new. When a waiting ADD is retried, the caller plans
+        // afterwards anyway. Planning also retries waiting ADDs, so a request on every retry would
+        // loop forever.
         if self.supply.waiting.is_empty() && matches!(add.phase, Phase::New) {
             out.push(Effect::Gather);
         }
@@ -131,8 +132,8 @@ impl EniManagerState {
         unfit
     }
 
-    /// Returns the ENIs that must get no new pods. These are blocked by the pool, missing in the
-    /// node's kernel, defective, or being vacated to free their slot.
+    /// Returns the ENIs that must not get new pods. An ENI is included if the pool blocks it, the
+    /// node's kernel lacks it, it is defective, or it is being emptied to free its slot.
     pub(super) fn closed_enis(&self, world: World<'_>) -> Vec<EniId> {
         let pool = world.view.pool_of(&self.node);
         let blocked = pool
@@ -246,8 +247,8 @@ impl EniManagerState {
         Failure::Unavailable { reason }
     }
 
-    /// Returns the description of an ENI that the node's data path needs to route a pod's packets
-    /// through it.
+    /// Describes the given ENI for the node's data path, which needs this information to route a
+    /// pod's packets through the ENI.
     pub(super) fn carrier(&self, eni: Option<&EniId>, world: World<'_>) -> Option<Carrier> {
         Carrier::of(
             eni?,

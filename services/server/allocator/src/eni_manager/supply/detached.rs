@@ -18,23 +18,25 @@ use berth_domain::row::{Claim, EniKind, NO_NODE};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// The number of free addresses that a vSwitch needs before one is spent as the primary address of
-/// a shared detached ENI. With fewer, the addresses are needed for pods and claims, so each claim
-/// gets its own ENI.
+/// A shared detached ENI stores the addresses of many claims, but uses up one extra address as its
+/// primary. It is created only if the vSwitch has at least this many free addresses. Otherwise the
+/// free addresses are saved for pods and claims, and each claim gets its own ENI.
 const SPARE_ADDRESSES_MIN: usize = 16;
-/// The number of free addresses to skip when choosing a primary address, for each conflict with a
-/// resource that the cloud does not list.
+/// A primary address that Berth chooses may turn out to be used by a resource that the cloud does
+/// not list. After each such conflict, the search for a primary address skips this many more free
+/// addresses.
 const CONFLICT_STRIDE: usize = 37;
 /// The maximum number of claims per vSwitch that one plan handles.
 const CLAIMS_MAX: usize = 512;
 
-/// The inputs for planning detached ENIs that are not in the ledger, and that the router supplies.
+/// The inputs for planning detached ENIs that do not come from the ledger. The router supplies
+/// them.
 #[derive(Debug, Default)]
 pub(crate) struct Demand {
     /// The claims whose addresses are on no ENI, and should now be stored on a detached one.
     pub due: Vec<ClaimId>,
-    /// The vSwitches that have a claim whose address is on no ENI. Empty detached ENIs in these
-    /// vSwitches are kept.
+    /// The vSwitches in which some claim's address is on no ENI. Empty detached ENIs in these
+    /// vSwitches are kept, because they may be needed for that address.
     pub vswitches: BTreeSet<VSwitchId>,
     pub errors: CloudErrors,
     /// The current monotonic time, in ms.
@@ -130,9 +132,13 @@ fn plan_vswitch(ledger: &Ledger, demand: &Demand, vswitch: VSwitchId) -> Vec<Pla
     plans
 }
 
-/// Returns the claims whose addresses need a place on a detached ENI. These are the due claims, and
-/// those on an ENI whose primary address an administrator wants freed. Claims whose address another
-/// resource has taken come last, so that they do not delay the others.
+/// Returns the claims whose addresses need a place on a detached ENI. These are:
+/// - the claims in `demand.due`, and
+/// - the claims on an ENI that must be emptied, because an administrator wants its primary address
+///   freed.
+///
+/// If another cloud resource has taken a claim's address, that claim comes last, so that it does
+/// not delay the others.
 fn claims_to_park<'a>(
     ledger: &'a Ledger,
     demand: &Demand,
@@ -159,8 +165,8 @@ fn claims_to_park<'a>(
     claims
 }
 
-/// Returns the jobs that move these claims' addresses to the ENI at `index`. An address that is
-/// still on another ENI is unassigned only now that its new place is ready.
+/// Returns the jobs that move these claims' addresses to the ENI at `index`. Returns no jobs until
+/// that ENI is ready, so that no address leaves its old ENI before it has a new place.
 fn moves(
     ledger: &Ledger,
     inventory: &Inventory,
@@ -195,9 +201,9 @@ fn moves(
     plans
 }
 
-/// Returns free addresses to use as the primary addresses of new shared ENIs. A static address
-/// cannot serve as one, because a primary address cannot leave its ENI. The first free addresses
-/// are skipped, and left for future claims.
+/// Returns free addresses to use as the primary addresses of new shared ENIs. A static address is
+/// unsuitable, because a primary address can never leave its ENI. The vSwitch's first few free
+/// addresses are skipped, to leave them for future claims.
 fn spare_primaries(ledger: &Ledger, demand: &Demand, id: VSwitchId) -> Vec<IpAddr> {
     let conflicts = demand
         .errors

@@ -1,5 +1,5 @@
-//! The planner for a node's cloud jobs. It asks the ENI model for the steps that each pod needs,
-//! and combines the steps that can start now into jobs, at most one per ENI.
+//! Plans a node's cloud jobs. The planner asks the ENI model which steps each pod needs. It
+//! combines the steps that can start now into jobs, with at most one job per ENI.
 //!
 //! Later steps are not stored, because a new plan is made whenever a job ends.
 
@@ -18,15 +18,19 @@ pub(in crate::eni_manager) struct Planner<'a> {
     /// The jobs planned so far, keyed by the ENI's index in the model.
     actions: BTreeMap<usize, Action>,
     member_creates: usize,
-    /// True if the node's last ENI slot must stay free for a pod that cannot be served yet, because
-    /// its vSwitches are exhausted or the cloud rejects its ENI. Otherwise pre-allocation would
-    /// fill the slot, and each retry would delete that new ENI again.
+    /// True if the node's last ENI slot must stay free for a pod that cannot be served yet. Either
+    /// the pod's vSwitches are exhausted, or the cloud refuses to create its ENI.
+    ///
+    /// Without this flag, pre-allocation would fill the slot with a new ENI, and every retry for
+    /// the pod would delete that ENI again.
     keeps_a_slot: bool,
-    /// The ENIs whose slots are needed for other ENIs. They must get no new pods while their
-    /// remaining addresses finish cooling or are returned by the agent.
+    /// The ENIs that are being emptied, because their slots are needed for other ENIs. They must
+    /// not get new pods. Their last addresses are either in the cooling period that follows a
+    /// release, or must still be returned by the agent.
     pub vacating: BTreeSet<EniNumber>,
-    /// True if a pod is waiting for an address that is cooling after its release or is lent to the
-    /// agent, or for the place of such an address.
+    /// True if a pod is waiting for a temporarily unavailable address, or for that address's place
+    /// on an ENI. An address is temporarily unavailable while it is lent to the agent, or during
+    /// the cooling period after its release.
     pub awaits_pending: bool,
 }
 
@@ -60,9 +64,9 @@ impl<'a> Planner<'a> {
         steps.inspect(|steps| self.take(need, steps))
     }
 
-    /// Plans room for the static addresses of a waiting pod, and returns the steps. The caller must
-    /// perform the last step, which moves the addresses. No steps means that the addresses are
-    /// already on a suitable ENI here.
+    /// Plans room on an ENI for the static addresses of a waiting pod, and returns the steps. The
+    /// caller must perform the last step, which moves the addresses. The list is empty if the
+    /// addresses are already on a suitable ENI of this node.
     pub fn incoming(&mut self, need: &Need, addresses: &[IpAddr]) -> Result<Vec<Step>, Shortage> {
         let details = &self.inventory.details;
         let here = details
@@ -75,7 +79,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans room for static addresses that must move to another ENI, and returns the steps. It
-    /// avoids ENIs from which a delayed unassign call could remove them again.
+    /// avoids any ENI that these addresses have recently left, because a delayed unassign call
+    /// could remove them from it again.
     pub fn arriving(&mut self, need: &Need, addresses: &[IpAddr]) -> Result<Vec<Step>, Shortage> {
         let details = &self.inventory.details;
         let mut barred = Vec::new();
@@ -94,8 +99,9 @@ impl<'a> Planner<'a> {
         steps
     }
 
-    /// Plans an ENI for a scheduled pod that cannot use the pool's ordinary ENIs. This reserves a
-    /// slot for it before ordinary pods spread over all slots.
+    /// Plans an ENI for a scheduled pod that needs other settings than the pool's default ENIs
+    /// have. Doing this early reserves an ENI slot for the pod, before ordinary pods fill all
+    /// slots.
     pub fn expected(&mut self, need: &Need) {
         match self.model.serve(need).as_deref() {
             Ok([Step::Evict(_), ..]) => {}
@@ -120,9 +126,9 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns the jobs to start now. Cleaning up addresses that are missing in the cloud comes
-    /// first. Unneeded addresses, including `surplus` warm ones, are released only if no other job
-    /// is planned.
+    /// Returns the jobs to start now. If some addresses are missing in the cloud, only the jobs
+    /// that clean them up are returned. Unneeded addresses, including `surplus` pre-allocated ones,
+    /// are released only if no other job is planned.
     pub fn finish(self, surplus: u32) -> Vec<Action> {
         let repairs = shrink::missing(self.inventory);
         if !repairs.is_empty() {

@@ -24,7 +24,8 @@ pub(in crate::eni_manager) struct Idle {
 pub(in crate::eni_manager) struct Counts {
     /// The warm (pre-allocated) sets that no ADD has chosen.
     pub idle: u32,
-    /// The sets that pods use, or that are being assigned or unassigned in the cloud.
+    /// The sets that are in use by pods, or are currently being assigned or unassigned in the
+    /// cloud.
     pub others: u32,
     /// The sets needed by pods that are scheduled to the node, but have not started yet.
     pub expected: u32,

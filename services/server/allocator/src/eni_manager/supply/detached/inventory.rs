@@ -13,8 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// How long a detached ENI is kept after a recovery has left or adopted it. This gives an
-/// administrator time to recreate lost claims for its addresses.
+/// How long a detached ENI is kept if it survived a recovery, or was adopted after one. The ENI may
+/// have the addresses of claims that were lost. The delay gives an administrator time to recreate
+/// those claims.
 const ADOPTED_STAYS_MS: u64 = 600_000;
 
 pub(super) fn of(ledger: &Ledger, demand: &Demand, vswitch: VSwitchId) -> Inventory {
@@ -141,8 +142,9 @@ fn eni(
         usage.status = Status::Stuck;
     }
     if row.last_instance.is_some() && usage.parked == 0 {
-        // Ignore the cooling period of recently released addresses on a removed node's ENI, so that
-        // the ENI can be deleted sooner.
+        // This ENI came from a removed node, and holds no static address. Do not wait for its
+        // recently released addresses to finish their cooling period, so that the ENI can be
+        // deleted sooner.
         usage.pending -= sets(&cooling);
     }
     let is_spared = has_pod || is_adopted(ledger, row, demand);
@@ -156,8 +158,8 @@ fn eni(
     (usage, eni)
 }
 
-/// Returns true if the ENI was recently left or adopted by a recovery, and so may still have the
-/// addresses of lost claims.
+/// Returns true if the ENI survived a recent recovery, or was recently adopted after one. Such an
+/// ENI may still have the addresses of claims that were lost.
 fn is_adopted(ledger: &Ledger, eni: &Eni, demand: &Demand) -> bool {
     let recovery = ledger
         .recovery()
