@@ -118,13 +118,13 @@ stored! {
         Adopt(command: Adopt) = 231 hashed 231,
         /// Records an ENI that another IPAM system has created.
         AdoptEni(command: AdoptEni) = 232 hashed 233,
-        /// Updates the ledger to match one of this cluster's ENIs in the cloud, if it lacks the
-        /// ENI, its node or some of its addresses.
+        /// Updates the ledger to match one of this cluster's ENIs in the cloud. It is used when the
+        /// ledger lacks the ENI, has it on the wrong node, or lacks some of its addresses.
         RecoverEni(command: AdoptEni) = 720 hashed 172,
         /// Marks unassigned addresses as used outside Berth, until a [`Command::NoteForeign`] frees
         /// them.
         Withhold(command: Withhold) = 300 hashed 232,
-        /// Records information about the cloud, or that all ENIs are to be returned to it.
+        /// Records information about the cloud, or requests that all ENIs be returned to the cloud.
         NoteCloud(command: NoteCloud) = 310 hashed 240,
         /// Creates or updates a PodNetworking rule.
         SetPodNetworking(command: SetPodNetworking) = 40 hashed 24,
@@ -142,8 +142,8 @@ stored! {
         SetNodeUid(command: SetNodeUid) = 59 hashed 43,
         /// Updates a node's machine ID.
         SetNodeIdentity(command: SetNodeIdentity) = 590 hashed 190,
-        /// Records that a boot ID belongs to another machine with the same node name, so that no
-        /// later leader mistakes it for a reboot.
+        /// Records that a boot ID belongs to a second machine that uses the same node name. Without
+        /// this record, a later leader could mistake that machine for the rebooted node.
         RefuseBoot(command: RefuseBoot) = 591 hashed 191,
         /// Drops the rows of free addresses, so that the ledger does not keep growing over time.
         Forget(command: Forget) = 592 hashed 192,
@@ -184,7 +184,8 @@ stored! {
         /// Creates a claim for a waiting ADD that requests a specific address. The ADD cannot
         /// create the claim itself, because the cloud must first add the address to an ENI.
         CreateClaimForAdd(command: CreateClaim) = 780 hashed 178,
-        /// Records the owners of a pod that got its addresses before the operator reported them.
+        /// Records a pod's owners (such as its Deployment), if the operator reported them only
+        /// after the pod got its addresses.
         NoteOwners(command: NoteOwners) = 660 hashed 66,
         /// Binds a claim's addresses to the other sandbox of a live migration, once the guest runs
         /// there.
@@ -239,16 +240,19 @@ stored! {
 }
 
 stored! {
-    /// Changes an existing vSwitch. Refused if it would remove an address that is in use. In a
-    /// cloud, and everywhere before cluster version 9, each new CIDR must contain the old one or
-    /// lie within it.
+    /// Changes an existing vSwitch. Refused if it would remove an address that is in use.
+    ///
+    /// For a cloud vSwitch, each new CIDR must contain the old one or lie within it. Before cluster
+    /// version 9, this applies to all vSwitches.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetVSwitch {
         /// The vSwitch to change.
         pub name: VSwitchName = 1,
-        /// The new IPv4 subnet. It must be set exactly if the vSwitch already has one.
+        /// The new IPv4 subnet. It is required if the vSwitch already has one, and not allowed
+        /// otherwise.
         pub ipv4: Option<Subnet> = 2,
-        /// The new IPv6 subnet. It must be set exactly if the vSwitch already has one.
+        /// The new IPv6 subnet. It is required if the vSwitch already has one, and not allowed
+        /// otherwise.
         pub ipv6: Option<Subnet> = 3,
         /// The complete list of ranges that the administrator excludes. The ledger adds the
         /// automatic exclusions.
@@ -345,8 +349,8 @@ stored! {
         /// Confirms that the pod that uses the claim is gone. Without this, a claim that is in use
         /// cannot be deleted.
         pub override_holder: bool = 2,
-        /// True if the leader deletes the claim because of its release policy, for example because
-        /// its pod is gone. That is refused if a pod uses the claim again.
+        /// True if the claim's release policy caused this deletion, for example because the claim's
+        /// pod is gone. Such a deletion is refused if a pod uses the claim again.
         pub policy_fired: bool = 3,
     }
 }
@@ -373,8 +377,10 @@ stored! {
     pub struct Reclaim {
         /// The vSwitch that the addresses belong to.
         pub vswitch: VSwitchId = 1,
-        /// The node that has the addresses. [`crate::row::NO_NODE`] is for recently released or
-        /// withheld addresses, which the pod or claim that had them requests again.
+        /// The node that has the addresses.
+        ///
+        /// Pass [`crate::row::NO_NODE`] for addresses that were recently released or are withheld.
+        /// This makes them available to the pod or claim that had them before.
         pub node: NodeId = 2,
         /// The addresses to take back.
         pub addresses: Vec<IpAddr> = 3,
@@ -393,7 +399,8 @@ stored! {
 }
 
 stored! {
-    /// Processes the rows that have expired. It uses up a revision only if there were any.
+    /// Processes the rows that have expired. If there are none, the ledger's revision does not
+    /// increase.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Expire {
         /// The maximum number of rows to process.
@@ -479,8 +486,8 @@ stored! {
             /// used the claim since.
             generation: Generation = 2,
         } = 3 hashed 2,
-        /// Recomputes an address's state from the rows that list it. If none does, the address is
-        /// withheld until an audit finds it unused.
+        /// Recomputes an address's state from the allocation or claim that lists it. If no row
+        /// lists the address, it is withheld until an audit finds it unused.
         RebuildAddress {
             address: IpAddr = 1,
         } = 4 hashed 3,
@@ -500,31 +507,35 @@ stored! {
     /// Starts a recovery. No addresses are assigned until every node has reported its running pods.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Recover {
-        /// The cluster's new ID, so that servers of the old cluster are rejected. An in-place
-        /// recovery passes the current ID.
+        /// The cluster's new ID. It changes so that servers of the old cluster are rejected. A
+        /// recovery within the running cluster passes the current ID instead.
         pub cluster: ClusterId = 1,
         /// How the cluster was recovered.
         pub kind: RecoveryKind = 2,
         /// How many revisions to skip, at least [`crate::apply::JUMP_MIN`]. This ensures that IDs
         /// and revisions that were issued after the backup are never reused.
         pub revision_jump: u64 = 3,
-        /// True if nodes may have joined that the ledger lacks. The recovery then also waits for an
-        /// administrator to confirm that there are none.
+        /// True if nodes may have joined after the backup, so that the ledger does not know them.
+        /// The recovery then also waits for an administrator to confirm that there are no such
+        /// nodes.
         pub unknown_nodes: bool = 4,
     }
 }
 
 stored! {
-    /// Reports the pods that run on a node, after a recovery. If the recovery is not waiting for
-    /// this node, the report can only add sandboxes, and only until the node opens a session.
+    /// Reports the pods that run on a node, after a recovery.
+    ///
+    /// A report may arrive when the recovery is no longer waiting for the node. Such a late report
+    /// can only add sandboxes. It is accepted only until the node opens a session.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct ConfirmNode {
         /// The node that the report is about. [`crate::row::UNKNOWN_NODES`] represents all nodes
         /// that the ledger lacks.
         pub node: NodeId = 1,
         pub word: Word = 2,
-        /// All sandboxes that run on the node. It is empty in an administrator's confirmation,
-        /// which states that the node runs none that the ledger lacks.
+        /// All sandboxes that run on the node. The list is empty if an administrator confirms the
+        /// node. That confirmation means that the node runs only sandboxes that the ledger already
+        /// has.
         pub live: Vec<Live> = 3,
     }
 }
@@ -537,11 +548,13 @@ pub enum Word {
     /// An administrator's confirmation that the node is gone, or runs no pods that the ledger
     /// lacks.
     Admin,
-    /// The leader closes an in-place recovery after its timeout. Nodes that have not reported keep
-    /// all their addresses.
+    /// The leader has waited too long for the reports, and closes the recovery. Nodes that have not
+    /// reported keep all their addresses. This applies only to a recovery within the running
+    /// cluster.
     Timeout,
-    /// One sandbox from a node that has seen changes which neither the ledger nor the other nodes
-    /// confirm. It never takes an address from another node.
+    /// A report of a single sandbox, from a node that is only partly trusted. The node claims to
+    /// have seen changes that the ledger lacks, but the other nodes do not confirm that. Such a
+    /// report never takes an address from another node.
     Outvoted,
 }
 
@@ -719,8 +732,8 @@ impl Command {
         }
     }
 
-    /// Returns the bind if this is an ADD whose addresses the leader chose or approved. For several
-    /// interfaces, returns the first bind.
+    /// If this is an ADD whose addresses the leader chose or approved, returns its `Bind`. If the
+    /// ADD covers several interfaces, returns the first interface's `Bind`.
     pub fn decided_bind(&self) -> Option<&Bind> {
         match self {
             Self::Bind(bind) => Some(bind),

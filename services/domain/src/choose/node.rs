@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// More addresses are requested once a node has less than 1/`LOW_PART` of its target, so that the
-/// requests come in batches.
+/// More addresses are requested only when a node's warm addresses fall below its target divided by
+/// this number. That way, they are requested in batches.
 const LOW_PART: u32 = 2;
 
 /// Tracks one node's warm (pre-allocated) addresses on the leader. It is built from the ledger, and
@@ -25,12 +25,13 @@ pub struct NodeStock {
     warm: BTreeMap<(VSwitchId, Family, Option<EniId>), BTreeSet<u128>>,
     /// Maps each address that is lent to the node's agent to its vSwitch and ENI.
     lent: BTreeMap<u128, (VSwitchId, Option<EniId>)>,
-    /// Maps each address that was chosen for a pending command, such as an ADD, to its vSwitch and
-    /// ENI.
+    /// The addresses that were chosen for a pending command, such as an ADD, each with its vSwitch
+    /// and ENI.
     promised: BTreeMap<u128, (VSwitchId, Option<EniId>)>,
     /// The number of IPv4 and IPv6 addresses on each ENI, whether or not a pod uses them.
     enis: BTreeMap<EniId, [u32; 2]>,
-    /// For each vSwitch, the number of address sets that were requested but have not arrived yet.
+    /// For each vSwitch, the number of address sets that were requested but have not arrived yet. A
+    /// set has one address of each IP family.
     asked: BTreeMap<VSwitchId, u32>,
     /// True while a recovery is open. Pods may then be using addresses that look warm.
     recovering: bool,
@@ -153,8 +154,8 @@ impl NodeStock {
         self.warm.retain(|_, numbers| !numbers.is_empty());
     }
 
-    /// If an address without a pod is on this node, returns its ENI and whether it is available for
-    /// a new pod.
+    /// Checks whether an address in this state is on this node without being assigned to a pod. If
+    /// so, returns the address's ENI, and whether a new pod can get the address.
     fn standing(&self, state: Option<&AddressState>) -> Option<(Option<EniId>, bool)> {
         match state? {
             AddressState::Idle { node, eni } if *node == self.node.id => Some((eni.clone(), true)),
@@ -230,8 +231,8 @@ impl NodeStock {
         self.complete_on(vswitch, families, barred).is_some()
     }
 
-    /// Returns the fullest ENI that has an available, non-barred address of each IP family. The
-    /// inner `None` represents addresses that are on no ENI.
+    /// Returns the fullest ENI that has an available address of each IP family, apart from those in
+    /// `barred`. `Some(None)` means that there are such addresses, but they are on no ENI.
     fn complete_on(
         &self,
         vswitch: VSwitchId,
@@ -269,8 +270,9 @@ impl NodeStock {
             .collect()
     }
 
-    /// Returns the vSwitch and ENI of addresses that the agent offers for a pod. Returns `None`
-    /// unless all are lent to that agent and have the same vSwitch and ENI.
+    /// Looks up addresses that the agent offers for a pod, and returns their vSwitch and ENI. All
+    /// of them must be lent to this node's agent, and have the same vSwitch and ENI. Otherwise the
+    /// result is `None`.
     pub fn lent_at(&self, addresses: &[IpAddr]) -> Option<&(VSwitchId, Option<EniId>)> {
         let mut places = addresses.iter().map(|at| self.lent.get(&number(*at)));
         let first = places.next()??;
@@ -284,7 +286,8 @@ impl NodeStock {
             .map(|(at, (_, eni))| (address(*at), eni.as_ref()))
     }
 
-    /// Returns how many address sets are lent to the node's agent, across all vSwitches.
+    /// Returns how many address sets (one address of each IP family) are lent to the node's agent,
+    /// across all vSwitches.
     pub fn lent_sets(&self) -> u32 {
         let of = |family| {
             let lent = self.lent.keys();
@@ -320,7 +323,8 @@ impl NodeStock {
     }
 
     /// Returns how many address sets to request from the vSwitch to reach the node's target of warm
-    /// addresses. Returns 0 while at least half of the target is available or already requested.
+    /// addresses. To batch the requests, it returns 0 as long as at least half of the target is
+    /// available or already requested.
     pub fn wanted(&self, vswitch: VSwitchId, families: Families) -> u32 {
         let target = self.node.warm_target;
         let warm = families

@@ -75,8 +75,7 @@ impl VSwitchPool {
     }
 
     /// Updates the view with a change that the ledger has applied. Changes for other vSwitches are
-    /// ignored. An address that was set aside for a command stops being set aside when its state
-    /// changes.
+    /// ignored. If the changed address was set aside for a pending command, that reservation ends.
     pub fn observe(&mut self, change: &Change) {
         match change {
             Change::Recovery { after, .. } => {
@@ -111,8 +110,10 @@ impl VSwitchPool {
     }
 
     /// Chooses up to `count` sets with one free address of each IP family, and sets them aside for
-    /// the caller. It prefers never-used addresses, and then those that have been free the longest.
-    /// That order is reversed while there is a [`Self::surplus`].
+    /// the caller.
+    ///
+    /// It normally prefers never-used addresses, and then those that have been free the longest. If
+    /// too many previously used addresses are free (see [`Self::surplus`]), it takes those first.
     pub fn take(&mut self, count: u32, families: Families) -> Vec<AddressSet> {
         self.take_within(count, families, None)
     }
@@ -156,8 +157,9 @@ impl VSwitchPool {
         (!set.is_empty()).then_some(set)
     }
 
-    /// Returns the previously used addresses that have been free long enough to be reused, or to
-    /// have their rows dropped. Within each IP family, the longest free come first.
+    /// Returns the previously used free addresses that exceed the number that Berth holds back from
+    /// reuse. They can be reused now, or their rows can be dropped. Within each IP family, those
+    /// that have been free the longest come first.
     pub fn surplus(&self) -> impl Iterator<Item = IpAddr> {
         let pools = self.families.iter().flatten();
         pools.flat_map(FamilyPool::surplus).map(address)
@@ -201,9 +203,10 @@ impl VSwitchPool {
         free.saturating_sub(promised as u128)
     }
 
-    /// Chooses up to `count` pre-allocated addresses to take back, each from the node that has the
-    /// most. It skips nodes for which `is_passed` is true. An address is not chosen again until its
-    /// state changes or [`Self::keep`] is called.
+    /// Chooses up to `count` pre-allocated addresses to take back. Each comes from the node that
+    /// currently has the most. Nodes for which `is_passed` returns true are skipped.
+    ///
+    /// A chosen address is not chosen again until its state changes or [`Self::keep`] is called.
     pub fn reclaim(
         &mut self,
         count: u32,

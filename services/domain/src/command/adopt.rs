@@ -15,8 +15,7 @@ stored! {
         pub key: Arc<AttachmentKey> = 1,
         /// The node that the pod runs on.
         pub node: NodeName = 2,
-        /// The pod, including its UID, which is later used to detect that Kubernetes has deleted
-        /// it.
+        /// The pod. Its UID is later used to detect that Kubernetes has deleted the pod.
         pub pod: PodIdentity = 3,
         /// The pod's addresses, one for each IP family of their vSwitch, with IPv4 first.
         pub addresses: Vec<IpAddr> = 4,

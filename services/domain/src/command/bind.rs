@@ -10,9 +10,11 @@ use std::sync::Arc;
 stored! {
     /// Assigns addresses to one interface of a pod sandbox (a CNI ADD).
     ///
-    /// A repeated ADD returns the existing allocation, and a DEL that was invoked before the repeat
-    /// can no longer release it. An ADD for a newer sandbox releases the older one if the pod UID,
-    /// network, interface and node are the same.
+    /// A repeated ADD returns the existing allocation. After that, a DEL that was invoked before
+    /// the repeat can no longer release the allocation.
+    ///
+    /// An ADD for a pod's newer sandbox releases the older sandbox's allocation. For that, the pod
+    /// UID, network, interface and node must be the same.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Bind {
         /// The pod interface that gets the addresses.
@@ -39,7 +41,8 @@ stored! {
         pub session: Option<SessionEpoch> = 12 => bare,
         /// The pod's owners, if the operator had already reported them from Kubernetes.
         pub owners: Option<Owners> = 660 => late,
-        /// The ID of the machine that `boot` refers to, if the CNI plugin sent it.
+        /// The ID of the machine that the sandbox runs on, if the CNI plugin sent it. `boot` is a
+        /// boot ID of this machine.
         pub machine: Option<MachineId> = 830 => (hash_machine),
     }
 }
@@ -52,8 +55,8 @@ stored! {
     /// Which claim, if any, an ADD uses or creates.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum BindClaim {
-        /// The addresses are dynamic. Refused with `Taken` if the pod has got a claim since the
-        /// leader chose them.
+        /// The addresses are dynamic. Refused with `Taken` if a claim was created for the pod after
+        /// the leader chose the addresses.
         None = 0 hashed 0,
         /// The pod gets the addresses of this existing claim.
         Existing(id: ClaimId) = 9 hashed 1,
@@ -98,7 +101,7 @@ stored! {
             policy: Policy = 2,
         } = 220 hashed 220,
         /// The pod is the target of a live migration, and shares the claim's addresses with the
-        /// source pod. Refused with `Taken` if another pod than `source` now uses the claim.
+        /// source pod. Refused with `Taken` if the claim is no longer used by the pod `source`.
         Standby {
             /// The claim whose address the two sandboxes share.
             claim: ClaimId = 1,

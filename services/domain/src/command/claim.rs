@@ -18,8 +18,9 @@ stored! {
         /// them](crate::apply::open_slots), in slot order. Each slot gets one for each IP family,
         /// with IPv4 first.
         pub addresses: Vec<IpAddr> = 2 => unhashed,
-        /// The generations of the running pods' allocations whose dynamic addresses are in
-        /// `addresses`, and become slots.
+        /// Some entries of `addresses` may be the dynamic addresses of running pods. This lists the
+        /// generations of those pods' allocations. The pods keep the addresses, which become slots
+        /// of the template.
         pub adopted: Vec<Generation> = 640 => unhashed,
     }
 }
@@ -80,8 +81,8 @@ stored! {
 }
 
 stored! {
-    /// Binds a claim's addresses to the other sandbox of a live migration. Changes nothing unless
-    /// `to` is the currently inactive sandbox, so it is safe to repeat.
+    /// Binds a claim's addresses to the other sandbox of a live migration. The command has an
+    /// effect only if `to` identifies the currently inactive sandbox, so it is safe to repeat.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct SwitchSandbox {
         /// The claim that has the two sandboxes.
@@ -118,8 +119,9 @@ stored! {
         /// The release policy that the pod requests in Kubernetes. It replaces a default that a
         /// recovery assumed.
         Policy(policy: Policy = 1) = 3 hashed 3,
-        /// Deletes the claim because a Kubernetes object replaces it, unless the claim's generation
-        /// has changed. A pod that uses the claim keeps the addresses as dynamic ones.
+        /// Deletes the claim, because a Kubernetes object replaces it. This has no effect if the
+        /// claim's generation has changed. A pod that uses the claim keeps the addresses as dynamic
+        /// ones.
         GivesWay(generation: Generation = 1) = 620 hashed 62,
     }
 }

@@ -1,12 +1,13 @@
-//! The command that records information about the cloud which needs no cloud job, or requests the
-//! return of all ENIs.
+//! The command that records information about the cloud without starting a cloud job. It can also
+//! request that all ENIs be returned to the cloud.
 
 use crate::id::{EniNumber, NodeId, SecurityGroup};
 use crate::row::Room;
 use crate::stored::stored;
 
 stored! {
-    /// Records information about the cloud. It uses up no revision if it changes nothing.
+    /// Records information about the cloud. If that changes nothing, the ledger's revision does not
+    /// increase.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum NoteCloud {
         /// Generates the ledger's [`crate::row::Cluster::uid`] for ENI tags, unless it already has
@@ -27,7 +28,7 @@ stored! {
         Release = 4 hashed 3,
         /// Undoes `Release`, so that ENIs can be created again.
         Resume = 5 hashed 4,
-        /// Allows the recovered ledger to change all its ENIs again, by opening the
+        /// Allows Berth to change all its ENIs again after a recovery, by opening the
         /// [`crate::ledger::CloudGate`].
         TakeOver = 6 hashed 5,
     }

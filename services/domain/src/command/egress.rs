@@ -6,7 +6,8 @@ use crate::row::{EgressSpec, PortRange};
 use crate::stored::stored;
 
 stored! {
-    /// Changes an egress claim. The leader may repeat a proposal, so an outdated one has no effect.
+    /// Changes an egress claim, which is an address that pods share for outgoing connections. The
+    /// leader may send the same proposal twice, so a proposal that is out of date has no effect.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetEgress {
         pub claim: ClaimId = 1,
@@ -27,8 +28,9 @@ stored! {
         /// Sets the nodes that announce the address. Existing announcers keep their order, and new
         /// ones are added after them.
         Announce(nodes: Vec<NodeId> = 1) = 4 hashed 4,
-        /// The node's agent confirms that it has stopped using all ports and roles that were
-        /// revoked up to the revision `seen`.
+        /// The node's agent confirms that it has applied all revocations up to the revision `seen`.
+        /// It no longer uses a revoked port block, and no longer announces the address if it was
+        /// replaced as announcer.
         Confirm {
             node: NodeId = 1,
             session: SessionEpoch = 2,

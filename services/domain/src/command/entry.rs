@@ -39,7 +39,7 @@ stored! {
 /// Identifies a version of the Kubernetes state that the operator reports to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FactsVersion {
-    /// The epoch of the operator's stream of reports.
+    /// Identifies the operator's stream of reports that the state came from.
     pub epoch: u64,
     /// The last version that the leader had received within that epoch.
     pub version: u64,
@@ -130,8 +130,8 @@ fn applied(version: ClusterVersion) -> Result<ClusterVersion, Error> {
     }
 }
 
-/// Converts the error for a proposal without a known command into `UnknownCommand`, because it must
-/// contain a command from a newer release.
+/// Converts a decoding error into `UnknownCommand` if the proposal has no command that this release
+/// knows. Such a proposal must have come from a newer release.
 fn of_a_command(error: Error) -> Error {
     match error {
         Error::Missing(what) | Error::UnknownFields { what, .. } if what == Command::WHAT => {

@@ -5,8 +5,10 @@ use crate::row::Certificate;
 use crate::stored::stored;
 
 stored! {
-    /// Revokes an identity or one of its certificates, or undoes that. A current member's whole
-    /// identity cannot be revoked, because its vote might be needed to undo the revocation.
+    /// Revokes an identity or one of its certificates, or undoes that.
+    ///
+    /// The whole identity of a server that is still a member cannot be revoked. That server's vote
+    /// might be needed to undo the revocation.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetRevoked {
         /// The identity whose revocation changes, such as `admin/bob`.

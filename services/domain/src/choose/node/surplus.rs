@@ -1,5 +1,5 @@
-//! Finds the warm (pre-allocated) addresses that a node without ENIs should return. They exceed its
-//! target, or belong to a vSwitch that its pods no longer use.
+//! Finds the warm (pre-allocated) addresses that a node without ENIs should give back. These are
+//! the addresses above the node's target, and those from a vSwitch that its pods no longer use.
 
 use super::NodeStock;
 use crate::address::{Family, address};
@@ -25,9 +25,10 @@ impl NodeStock {
         most.map(|(vswitch, _)| vswitch)
     }
 
-    /// Sets aside surplus warm addresses and returns them, so that the caller can free them. These
-    /// are the addresses above the node's target, and all that are not from the vSwitch `home`. The
-    /// result is from one vSwitch, and fits into one command.
+    /// Sets aside surplus warm addresses and returns them, so that the caller can free them.
+    ///
+    /// The node keeps addresses only from the vSwitch `home`, and only up to its target. One call
+    /// returns addresses from a single vSwitch, and no more than fit into one command.
     pub fn take_surplus(&mut self, home: Option<VSwitchId>) -> Option<(VSwitchId, Vec<IpAddr>)> {
         if self.recovering {
             return None;

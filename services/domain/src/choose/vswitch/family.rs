@@ -8,13 +8,14 @@ use crate::row::{AddressState, VSwitch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The minimum number of previously used addresses that stay free before one is reused, while
-/// never-used addresses remain. One more is added for each address in use. The number is limited
-/// because each such address needs a row in the ledger.
+/// How many previously used free addresses are held back from reuse, as long as never-used
+/// addresses remain. The actual number is this constant plus the number of addresses in use.
+///
+/// It needs a limit because each address that is held back has a row in the ledger.
 const RESTING_MIN: usize = 1_000;
 
-/// The free addresses of one IP family in the order of assignment, and the nodes that have
-/// pre-allocated ones.
+/// Tracks one IP family of a vSwitch: the order in which its free addresses will be assigned, and
+/// which nodes have pre-allocated addresses.
 #[derive(Clone, Debug)]
 pub(super) struct FamilyPool {
     vswitch: Arc<VSwitch>,
@@ -85,8 +86,8 @@ impl FamilyPool {
         self.cooling.first().map(|(until_ms, _)| *until_ms)
     }
 
-    /// Returns the previously used free addresses beyond the number that must wait before reuse,
-    /// longest free first.
+    /// Returns the previously used free addresses that exceed the number held back from reuse (see
+    /// `RESTING_MIN`). Those that have been free the longest come first.
     pub(super) fn surplus(&self) -> impl Iterator<Item = u128> {
         let resting = RESTING_MIN + self.in_use;
         let count = self.freed.len().saturating_sub(resting);
