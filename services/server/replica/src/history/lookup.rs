@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 impl Reader {
-    /// Returns the last revision that was stored without the index keys for namespaces, workloads
-    /// and vSwitches, as releases up to 0.7.0 did. May block on disk reads.
+    /// Releases up to 0.7.0 did not index events by namespace, workload or vSwitch. Returns the
+    /// last revision that was stored without those index keys. May block on disk reads.
     pub(super) fn last_untagged(&self) -> Result<u64, Failure> {
         if let Some(known) = self.last_untagged.get() {
             return Ok(*known);
@@ -23,8 +23,9 @@ impl Reader {
         Ok(*self.last_untagged.get_or_init(|| last))
     }
 
-    /// Finds records like [`find`], but also supports `Subject::Tagged`. Events from earlier
-    /// releases lack the keys for that subject, so all of them are returned.
+    /// Finds records like [`find`], but also supports `Subject::Tagged`, which selects by
+    /// namespace, workload or vSwitch. Earlier releases did not index events that way, so all
+    /// events that they stored are returned too.
     pub(super) fn find(
         &self,
         subject: &Subject,
@@ -79,8 +80,8 @@ pub(super) fn find(
         (Some(key), _) => store.by_key(&key, bounds),
         (None, Subject::Node(name, now)) => {
             let mut ids = node_ids(store, name)?;
-            // Add the node's current id, in case retention has deleted the event that registered
-            // it.
+            // Also add the node's current id. The lookup by name misses it if the node's
+            // registration is so old that it has been deleted from the history.
             ids.extend(*now);
             return find_under(store, ids.into_iter().map(posting::node), bounds);
         }
@@ -101,9 +102,10 @@ pub fn address_keys(address: IpAddr) -> impl Iterator<Item = Vec<u8>> {
     spellings.filter_map(|at| posting::of_subject(&Subject::Address(at)))
 }
 
-/// Returns the ids of all nodes that have had this name in the retained history. Tries the exact
-/// spelling first, because older releases registered names with capitals, and then the lower-case
-/// form.
+/// Returns the ids of all nodes that have had this name, as far back as the history goes.
+///
+/// Older releases registered names with capital letters, so this tries the exact spelling first. If
+/// that finds nothing, it tries the name in lower case.
 pub(super) fn node_ids(
     store: &HistoryReader,
     name: &NodeName,
@@ -186,8 +188,9 @@ fn find_under(
     let (mut more, mut bounds) = (false, *bounds);
     for key in keys {
         let page = store.by_key(&key, &bounds).map_err(unreadable)?;
-        // If this key alone fills the page, no record beyond it can be returned. Narrow the bounds,
-        // so that the remaining keys need fewer index lookups.
+        // This key alone may have more records than fit on the page. Later records of the other
+        // keys then cannot be on the page either. Narrow the bounds, so that those keys need fewer
+        // index lookups.
         match (page.next, bounds.order) {
             (Some(next), Order::OldestFirst) => bounds.last_revision = next - 1,
             (Some(next), Order::NewestFirst) => bounds.first_revision = next + 1,

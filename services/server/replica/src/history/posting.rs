@@ -1,4 +1,4 @@
-//! Computes the index keys under which an event group is stored in the history.
+//! Computes the index keys under which a revision's events are stored in the history.
 
 use super::holdings::{is_misleading, workload_stems};
 use super::reader::Subject;
@@ -12,13 +12,14 @@ use berth_store::history::KEY_BYTES_MAX;
 use std::net::IpAddr;
 
 const MISLEADING_NAME: &[u8] = b"W";
-/// A marker key on every event that has index keys for its namespaces, workloads and vSwitches.
-/// Releases up to 0.7.0 wrote neither the marker nor those keys.
+/// A marker that is added to the index keys of every event. It shows that the event is also indexed
+/// by namespace, workload and vSwitch. Releases up to 0.7.0 did not index events that way, and did
+/// not write this marker.
 pub(super) const TAGGED: &[u8] = b"T";
 pub(super) const CLOCK_STEP: &[u8] = b"J";
 
-/// A stored index key, parsed as far as is needed to filter events in a scan that does not use the
-/// index.
+/// A parsed index key of a stored event. A scan that reads every record uses these keys to decide
+/// which events to decode. Keys are parsed only as far as that requires.
 pub(super) enum Key<'a> {
     Address(IpAddr),
     Pod {
@@ -260,8 +261,8 @@ pub(super) fn node(id: NodeId) -> Vec<u8> {
     [&b"n"[..], &id.0.to_be_bytes()].concat()
 }
 
-/// Returns the index key of a node name. Changes to a node's own row are indexed by both name and
-/// id, so they can be used to look up the ids for a name.
+/// Returns the index key of a node name. Changes to a node's own row are indexed by both its name
+/// and its id. Those events can therefore be used to find out which ids a name has had.
 pub(super) fn node_name(name: &NodeName) -> Vec<u8> {
     text(b'N', &[name.as_str()])
 }
@@ -334,8 +335,9 @@ fn vswitch(name: &VSwitchName) -> Vec<u8> {
     text(b'v', &[name.as_str()])
 }
 
-/// Builds an index key from a kind byte and names joined by slashes, which names never contain. If
-/// the key would exceed `KEY_BYTES_MAX`, its hash is used instead.
+/// Builds an index key from a kind byte and some names. The names are joined by slashes, which is
+/// unambiguous because no name contains one. If the key would exceed `KEY_BYTES_MAX`, its hash is
+/// used instead.
 fn text(kind: u8, parts: &[&str]) -> Vec<u8> {
     let mut key = Vec::with_capacity(parts.iter().map(|part| 1 + part.len()).sum());
     for part in parts {

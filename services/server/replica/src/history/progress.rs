@@ -1,5 +1,6 @@
-//! Tracks how far the history is durable. The history's writer updates it, queries wait on it, and
-//! the server uses it to slow down when the writer falls behind.
+//! Tracks the revision up to which the history is durable. The history's writer updates that
+//! revision, and queries wait for it. The server also uses it to slow down when the writer falls
+//! behind.
 
 use berth_domain::event::Chain;
 use berth_domain::id::Revision;
@@ -8,11 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// The server refuses new work while more than this many event groups wait to be written to the
-/// history. That is about two seconds of work at full speed.
+/// The server refuses new work while the events of more than this many revisions are waiting to be
+/// written to the history. That is about two seconds of work at full speed.
 pub const BEHIND_MAX: usize = 65_536;
-/// The raft thread blocks while more than this many event groups wait to be written, so that memory
-/// use stays bounded. Only a replay of the log reaches this limit.
+/// The raft thread blocks while the events of more than this many revisions are waiting to be
+/// written. This bounds the memory that they use. The server refuses new work much earlier, so only
+/// a replay of the log reaches this limit.
 const BEHIND_HARD_MAX: usize = 4 * BEHIND_MAX;
 
 /// A position in the history: a raft index, with the ledger's revision and hash at that index.
@@ -34,8 +36,8 @@ pub struct Progress {
     waiters: AtomicUsize,
     is_upgraded: AtomicBool,
     last_clock_change: AtomicU64,
-    /// Each reader of the whole history holds a clone of this guard. Retention is suspended while
-    /// any clone exists.
+    /// Code that reads the whole history holds a clone of this guard. No old events are deleted
+    /// while any clone exists.
     whole: Arc<()>,
 }
 
@@ -46,8 +48,8 @@ struct ProgressState {
     closed: bool,
 }
 
-/// A guard that counts as one waiting caller while it exists. The writer commits sooner while any
-/// caller waits.
+/// A guard that a caller holds while it waits for a revision to become durable. While any such
+/// guard exists, the writer commits sooner.
 #[derive(Debug)]
 struct Waiter<'a>(&'a Progress);
 
@@ -71,8 +73,8 @@ impl Progress {
         }
     }
 
-    /// Records the ledger's current cluster version, which decides whether the history for release
-    /// 0.1.0 is still needed.
+    /// Tells the history's writer the ledger's current cluster version. The writer keeps a second
+    /// copy of the history for a rollback to release 0.1.0, until the version rules that out.
     pub(crate) fn note_version(&self, version: ClusterVersion) {
         self.is_upgraded
             .store(version >= MACHINES, Ordering::Relaxed);
@@ -94,14 +96,14 @@ impl Progress {
         self.last_clock_change.load(Ordering::Acquire)
     }
 
-    /// Returns a guard that suspends retention. No old events are deleted until the guard is
+    /// Returns a guard that stops old events from being deleted. Deletion resumes when the guard is
     /// dropped.
     pub(super) fn keep_whole(&self) -> Arc<()> {
         Arc::clone(&self.whole)
     }
 
-    /// Returns true while any guard from `keep_whole` exists, which means that retention is
-    /// suspended.
+    /// Returns true while any guard from `keep_whole` exists, which means that no old events may be
+    /// deleted.
     pub(super) fn is_kept_whole(&self) -> bool {
         Arc::strong_count(&self.whole) > 1
     }
@@ -147,8 +149,9 @@ impl Progress {
             .is_ok()
     }
 
-    /// Adds `groups` to the count of event groups that wait to be written. First blocks the calling
-    /// thread while that count is above `BEHIND_HARD_MAX`.
+    /// Records that the events of `groups` more revisions are waiting to be written. If more than
+    /// `BEHIND_HARD_MAX` are already waiting, first blocks the calling thread until the writer has
+    /// caught up enough.
     pub fn add(&self, groups: usize) {
         let mut state = self.state();
         while state.behind > BEHIND_HARD_MAX && !state.closed {
@@ -160,8 +163,8 @@ impl Progress {
         state.behind += groups;
     }
 
-    /// Records that `groups` more event groups are durable, up to revision `through`, and wakes the
-    /// callers that wait.
+    /// Records that the history is now durable up to revision `through`, and wakes the callers that
+    /// wait for that. `groups` is the number of revisions that were just written.
     pub fn reach(&self, through: Revision, groups: usize) {
         let mut state = self.state();
         state.through = through;

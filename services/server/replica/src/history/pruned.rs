@@ -1,5 +1,6 @@
-//! Answers queries about a past moment even if retention has deleted the last change before that
-//! moment. This works because the next change also records the state before it.
+//! Finds the state of an address at a past moment, even if the last change before that moment has
+//! been deleted from the history. This is possible because every change also records the previous
+//! state, so the next change can be used instead.
 
 use super::reader::{Query, Reader, Subject, lay_in};
 use super::who_has::WhoHas;
@@ -13,8 +14,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// The current state of an address in the ledger. If the history has no change of the address, it
-/// has had this state since before the history begins.
+/// The current state of an address in the ledger. It is the answer for any past moment too, if the
+/// history contains no change of that address.
 #[derive(Clone, Debug, Default)]
 pub struct Now {
     /// The vSwitch whose subnet contains the address.
@@ -25,15 +26,15 @@ pub struct Now {
     pub allocation: Option<Arc<Allocation>>,
 }
 
-/// How many of a removed node's last events are searched for its name, if its registration is no
-/// longer in the history.
+/// A removed node's name is normally read from its registration event. If that is no longer in the
+/// history, this many of the node's last events are searched for the name.
 const LAST_GROUPS: usize = 100;
 
 // === impl Reader ===
 
 impl Reader {
-    /// Returns the time of the oldest retained event, in milliseconds since 1970. Returns `None` if
-    /// retention has deleted nothing.
+    /// Returns the time of the oldest event that is still kept, in milliseconds since 1970. Returns
+    /// `None` if no old events have been deleted yet.
     pub async fn kept_since(&self) -> Result<Option<u64>, Failure> {
         match self.floor() {
             Revision(0 | 1) => Ok(None),
@@ -92,12 +93,13 @@ impl Reader {
         Ok((vswitch, then))
     }
 
-    /// Finds the vSwitch that contained `address`. With `until_wall_ms`, uses the last relevant
-    /// vSwitch change up to that time. Without it, uses the state before the oldest retained
-    /// change.
+    /// Finds the vSwitch that contained `address`, by searching the history for changes to
+    /// vSwitches.
+    /// - If `until_wall_ms` is given, returns the state after the last change up to that time.
+    /// - Otherwise, returns the state before the oldest change in the history.
     ///
-    /// Returns `None` if there is no such change, and `Some(None)` if the address was in no
-    /// vSwitch.
+    /// Returns `None` if no change concerns the address. Returns `Some(None)` if the address was in
+    /// no vSwitch.
     pub(super) async fn lay(
         &self,
         address: IpAddr,
@@ -121,8 +123,8 @@ impl Reader {
             let found = groups.find_map(|group| {
                 let mut changes = group.changes.iter();
                 let says = |change| lay_in(change, address);
-                // When searching for the latest change, also take the last matching change within
-                // an event group.
+                // One revision can contain several changes. When searching for the latest change,
+                // go through them backwards too.
                 match is_last {
                     true => changes.rev().find_map(says),
                     false => changes.find_map(says),
@@ -147,8 +149,8 @@ impl Reader {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Looks up the names of these nodes in the history, including nodes that have been removed. A
-    /// node whose events are no longer retained is left out.
+    /// Looks up the names of these nodes in the history, so that removed nodes are found too. A
+    /// node is left out of the result if its events have been deleted from the history.
     pub async fn node_names(
         &self,
         ids: BTreeSet<NodeId>,
@@ -159,8 +161,8 @@ impl Reader {
                 names.insert(id, name.clone());
                 continue;
             }
-            // A node's first event is its registration, which has its name. If retention has
-            // deleted that event, look for the node's removal among its last events.
+            // A node's first event is its registration, which has its name. If that event has been
+            // deleted for its age, look for the node's removal among its last events.
             for (newest_first, limit) in [(false, 1), (true, LAST_GROUPS)] {
                 let query = Query {
                     subject: Subject::NodeId(id),

@@ -26,8 +26,9 @@ pub enum Subject {
     All,
     /// The events that concern one address.
     Address(IpAddr),
-    /// The events that concern one address, plus changes to the reservation that covers it. Only
-    /// [`Reader::search`] supports this, because it must filter those out of all vSwitch changes.
+    /// The events that concern one address, plus changes to the reservation that covers it. The
+    /// index can only return all changes to vSwitches, which must then be filtered. Only
+    /// [`Reader::search`] does that, so only it supports this subject.
     AddressAndReservation(IpAddr),
     /// The events of all pods that have had this namespace and name.
     Pod {
@@ -45,9 +46,11 @@ pub enum Subject {
     VSwitch(VSwitchName),
     /// The changes to the rows of all vSwitches, not including changes to their addresses.
     VSwitches,
-    /// The events that have any of these index keys for a namespace, workload or vSwitch. Events
-    /// stored by earlier releases lack such keys, so all of them are included. Only
-    /// [`Reader::search`] supports this, because it filters the results further.
+    /// The events that have any of these index keys. Each key stands for a namespace, a workload or
+    /// a vSwitch.
+    ///
+    /// Earlier releases did not write such keys, so all events that they stored are included too.
+    /// The results must therefore be filtered, and only [`Reader::search`] does that.
     Tagged(Vec<Vec<u8>>),
 }
 
@@ -62,7 +65,7 @@ pub struct Query {
     /// The revision at which the previous page ended, or 0 for the first page. The query returns
     /// later revisions, or earlier ones if `newest_first` is set.
     pub after: Revision,
-    /// The most event groups to return, from 1 to [`Query::LIMIT_MAX`].
+    /// The most revisions whose events are returned, from 1 to [`Query::LIMIT_MAX`].
     pub limit: usize,
     pub newest_first: bool,
 }
@@ -94,7 +97,8 @@ pub struct Reader {
 // === impl Query ===
 
 impl Query {
-    /// The most event groups in one page. Such a page fits comfortably into a gRPC message.
+    /// The most revisions whose events are returned in one page. Such a page fits comfortably into
+    /// a gRPC message.
     pub const LIMIT_MAX: usize = 500;
 
     /// Converts the query's time bounds to a range of revisions. May block on disk reads.
@@ -159,19 +163,19 @@ impl Reader {
         }
     }
 
-    /// Suspends retention until the returned guard is dropped. Use it while reading the whole
-    /// history.
+    /// Stops old events from being deleted until the returned guard is dropped. Use it while
+    /// reading the whole history.
     pub fn keep_whole(&self) -> Arc<()> {
         self.progress.keep_whole()
     }
 
-    /// Returns the oldest revision that retention has not deleted.
+    /// Returns the oldest revision that is still kept. Older events have been deleted.
     pub fn floor(&self) -> Revision {
         Revision(self.store.floor())
     }
 
-    /// Waits until the history is durable up to `at_least`, and returns the oldest retained
-    /// revision. Fails if a gap in the history is still being fetched.
+    /// Waits until the history is durable up to `at_least`, and returns the oldest revision that is
+    /// still kept. Fails if this replica is still fetching missing events from another replica.
     pub async fn whole_from(&self, at_least: Revision) -> Result<Revision, Failure> {
         self.complete(at_least, Revision(0)).await?;
         Ok(self.floor())
@@ -197,8 +201,8 @@ impl Reader {
             let bounds = query.bounds(&query.revisions(&reader)?);
             let (records, more) = find(&reader.store, &query.subject, &bounds)?;
             let groups = decode(&records)?;
-            // The page may contain groups that were written after the wait. Groups are written in
-            // order, so the history is complete up to the newest of them too.
+            // The page may contain revisions that were written after the wait above. Revisions are
+            // written in order, so the history is complete up to the newest one on the page too.
             let newest = groups.iter().map(|group| group.revision).max();
             Ok(Page {
                 groups,
@@ -238,9 +242,9 @@ impl Reader {
                 ..WhoHas::default()
             });
         };
-        // If the address was lent to a node for use without a leader, a pod may have received it
-        // before the ledger recorded that. Check whether the next change is such an allocation, and
-        // had already begun.
+        // An address can be lent to a node, which may then assign it while the servers have no
+        // leader. The ledger records such an allocation only later. So if the address was lent,
+        // check whether its next change is an allocation that had already begun at `at_wall_ms`.
         let later = history::Query {
             first_revision: then.since_revision.0 + 1,
             order: Order::OldestFirst,
@@ -312,17 +316,18 @@ impl Reader {
         group(revision, body)
     }
 
-    /// Returns up to `limit` consecutive event groups that follow revision `after`, waiting until
-    /// there is at least one. Fails if retention has already deleted the next revision.
+    /// Returns the events of up to `limit` consecutive revisions after revision `after`. Waits
+    /// until there is at least one. Fails if the next revision has already been deleted from the
+    /// history.
     pub async fn after(&self, after: Revision, limit: usize) -> Result<Vec<EventGroup>, Failure> {
         let bodies = self.encoded_after(after, Revision(u64::MAX), limit).await?;
         let groups = bodies.iter().map(|(revision, body)| group(*revision, body));
         groups.collect()
     }
 
-    /// Returns event groups like [`Reader::after`], but only up to revision `until`, and still
-    /// encoded. Each is paired with its revision. Used to send history to another replica or into a
-    /// backup.
+    /// Returns events like [`Reader::after`], but only up to revision `until`, and without decoding
+    /// them. Each item is a revision number with its encoded events. Used to send history to
+    /// another replica, or to write it into a backup.
     pub async fn encoded_after(
         &self,
         after: Revision,
@@ -379,8 +384,8 @@ impl Reader {
 /// The vSwitch that contained an address, or `None` if it was in no vSwitch.
 type Place = Option<Arc<VSwitch>>;
 
-/// Returns the vSwitch that contained `address` before and after a change. Returns `None` if the
-/// change is not to a vSwitch that contains or contained the address.
+/// If the change is to a vSwitch that contains `address` before or after it, returns the address's
+/// vSwitch before and after the change. Otherwise returns `None`.
 pub(super) fn lay_in(change: &Change, address: IpAddr) -> Option<(Place, Place)> {
     let Change::VSwitch { before, after, .. } = change else {
         return None;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// The limits on the history's age and size. Events beyond them are deleted oldest first, in blocks
-/// of about a hundred event groups.
+/// The limits on the history's age and size. When a limit is exceeded, the oldest events are
+/// deleted, about a hundred revisions at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// Events older than this are deleted. `None` means no age limit.
@@ -17,9 +17,11 @@ pub struct Retention {
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 /// The shortest interval between two checks for history to delete.
 const LOOK_EVERY_LEAST: Duration = Duration::from_secs(1);
-/// Deletion by age may run at most this many times faster than a steadily growing history would
-/// expire. This limits the damage of a wrong clock: being years ahead for an hour deletes only the
-/// oldest hours of history.
+/// Limits how fast events are deleted for their age. The limit is this many times the rate at which
+/// a steadily growing history would expire.
+///
+/// This protects the history from a wrong clock. If the clock is years ahead for an hour, only the
+/// oldest few hours of history are lost.
 const HASTE: f64 = 10.0;
 
 // === impl Retention ===
@@ -42,13 +44,13 @@ impl Retention {
         tenth.clamp(LOOK_EVERY_LEAST, LOOK_EVERY)
     }
 
-    /// Returns how many of the history's `blocks` may be deleted for their age in one check, given
-    /// the time `elapsed` since the previous check.
+    /// Returns how many blocks of the history one check may delete for their age. `blocks` is the
+    /// total number of blocks, and `elapsed` is the time since the previous check.
     pub(super) fn by_age(&self, blocks: usize, elapsed: Duration) -> usize {
         let Some(age) = self.age else { return 0 };
         let part = elapsed.as_secs_f64() / age.as_secs_f64().max(1.0);
-        // The fraction is capped at all blocks, and the cast rounds down. Adding one lets every
-        // check delete at least one block.
+        // The product is capped at the total number of blocks, and the cast rounds it down. Add
+        // one, so that every check can delete at least one block.
         1 + (blocks as f64 * (part * HASTE).min(1.0)) as usize
     }
 }

@@ -21,7 +21,8 @@ pub struct Words(Vec<String>);
 
 impl Words {
     /// Splits a search text into words, or returns `None` if it has none. Slashes and equals signs
-    /// also separate words, because names and tags are stored in separate parts.
+    /// also separate words, because the parts of `namespace/name` or `key=value` are stored
+    /// separately.
     pub fn of(text: &str) -> Option<Self> {
         let words = text.split(|c: char| c.is_whitespace() || ['/', '='].contains(&c));
         let words: Vec<_> = words
@@ -130,9 +131,11 @@ pub fn reservation_change(
     })
 }
 
-/// Returns true if a record found through the index really concerns `subject`. Only
-/// `AddressAndReservation` needs this check. A reservation can cover any number of addresses, so it
-/// is indexed only under its vSwitch, and the lookup returns all vSwitch changes.
+/// Returns true if a record that was found through the index really concerns `subject`.
+///
+/// Only `AddressAndReservation` needs this check. A reservation can cover any number of addresses,
+/// so it is indexed under its vSwitch and not by address. The index lookup therefore returns all
+/// changes to vSwitches.
 fn is_about(subject: &Subject, record: &Record) -> Result<bool, Failure> {
     let Subject::AddressAndReservation(address) = subject else {
         return Ok(true);
@@ -144,8 +147,9 @@ fn is_about(subject: &Subject, record: &Record) -> Result<bool, Failure> {
 }
 
 impl Reader {
-    /// Lists event groups like [`Reader::list`], but only those that contain all `words` and pass
-    /// `is_wanted`. Also returns the last revision scanned, after which the next page starts.
+    /// Lists events like [`Reader::list`], but only those that contain all `words` and pass
+    /// `is_wanted`. Also returns the last revision that was scanned. The next page starts after
+    /// that revision.
     pub async fn search(
         &self,
         mut query: Query,

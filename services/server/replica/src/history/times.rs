@@ -1,5 +1,7 @@
-//! Converts wall-clock times to history revisions; no other module does this. It finds where the
-//! clock jumped, and decides whether the times before or after each jump were right.
+//! Converts wall-clock times to history revisions. No other module does this conversion.
+//!
+//! It has to allow for clocks that were wrong. So it finds where the clock jumped, and decides
+//! whether the times before or after each jump were right.
 
 use super::corrections::{Correction, Corrections, Rule};
 use super::holdings::Period;
@@ -20,8 +22,8 @@ pub(super) struct Clocks {
     /// complete history has not been searched yet.
     through: Option<u64>,
     steps: Vec<ClockStep>,
-    /// The first revision after each clock jump. Before cluster version 11, leaders did not record
-    /// jumps, so only backward jumps can be detected.
+    /// The first revision after each clock jump. Leaders record jumps only since cluster
+    /// version 11. In older history, only backward jumps can be detected.
     jumps: BTreeSet<u64>,
     /// The cached corrections. `None` if they must be recomputed, because new events could still
     /// change them.
@@ -62,8 +64,8 @@ impl Reader {
         }
         let mut corrections = Corrections::of_steps(&clocks.steps);
         let end = self.store.through().revision + 1;
-        // Shifting a range of events can make the time go backwards at the start of that range, so
-        // check those revisions too.
+        // A correction shifts the times of a range of events. That can make time appear to go
+        // backwards at the start of the range, so treat that revision as a clock jump too.
         let mut jumps = clocks.jumps.clone();
         jumps.extend(corrections.0.iter().map(|shift| shift.revisions.start));
         let mut is_final = true;
@@ -105,8 +107,9 @@ impl Reader {
         Ok(())
     }
 
-    /// Adds a correction if the estimated time goes backwards at the start of the range `later`.
-    /// Returns the first revision from which the times are in order again.
+    /// Checks whether the estimated time goes backwards at the start of the revision range `later`,
+    /// and adds a correction if it does. Returns the first revision from which the times are in
+    /// order again.
     fn put_in_order(
         &self,
         corrections: &mut Corrections,
@@ -122,8 +125,9 @@ impl Reader {
         let too_late = self.first_after(corrections, self.store.floor()..jump, after_ms)?..jump;
         let too_early = jump..self.first_after(corrections, later, before_ms - 1)?;
         let in_order = too_early.end;
-        // Assume that the side of the jump with fewer overlapping events had the wrong clock. If
-        // the time before the jump is still in the future, that side was wrong regardless.
+        // The clock jumped back, so some events before the jump overlap in time with some events
+        // after it. Assume that the smaller of the two groups had the wrong clock. But if the time
+        // before the jump is still in the future, the earlier group was certainly wrong.
         let is_future = UNIX_EPOCH
             .elapsed()
             .is_ok_and(|now| now.as_millis() < before_ms.into());
@@ -168,8 +172,8 @@ impl Reader {
     ) -> Result<u64, Failure> {
         while !revisions.is_empty() {
             let middle = revisions.start.midpoint(revisions.end);
-            // A revision number that a recovery skipped has no record, so use the time of the
-            // record before it.
+            // Some revision numbers have no record, because a disaster recovery skipped them. For
+            // those, use the time of the preceding record.
             if self.likely_ms(corrections, middle, Order::NewestFirst)? <= Some(wall_ms) {
                 revisions.start = middle + 1;
             } else {

@@ -1,6 +1,9 @@
-//! Verifies a history one event group at a time. It checks the order of revisions and times (rule
-//! H1), and the hash chain (H3). If the history is complete from the first revision, it also checks
-//! that a replay reproduces the ledger (H2).
+//! Verifies a history, one revision at a time. It checks three rules, which errors refer to by
+//! their ids:
+//! - H1: Revisions and times are in order.
+//! - H2: Replaying the events reproduces the ledger. This is only checked if the history is
+//!   complete from the first revision.
+//! - H3: Each revision's hash follows from the previous revision's.
 
 use berth_domain::Ledger;
 use berth_domain::event::{Chain, EventGroup};
@@ -8,8 +11,8 @@ use berth_domain::id::{ClusterId, Revision};
 use berth_domain::invariant::{self, Violation};
 
 pub struct Walk {
-    /// The revision and running hash of the last group checked. `None` before the first group if
-    /// retention has deleted the start of the history.
+    /// The revision and running hash of the events that were checked last. If the start of the
+    /// history has been deleted, this is `None` until the first events have been checked.
     last: Option<(Revision, Chain)>,
     first: Option<Revision>,
     groups: u64,
@@ -42,8 +45,8 @@ impl Walk {
         self.groups += 1;
         self.last = Some(match self.last {
             Some(last) => invariant::chain_follows(last, std::slice::from_ref(group))?,
-            // Accept the first group's hash unchecked, because retention has deleted the group that
-            // it builds on.
+            // The start of the history has been deleted, so the previous hash is unknown. Accept
+            // this first hash without checking it.
             None => (group.revision, group.chain),
         });
         if group.ledger_time_ms < self.time_ms {

@@ -27,9 +27,9 @@ pub struct WhoHas {
     pub revision: Revision,
 }
 
-/// Returns true if the event group changes the state of `address`. Not every event indexed under an
-/// address does: the report of a stray sandbox (one that the ledger has no allocation for) only
-/// mentions it.
+/// Returns true if these events change the state of `address`. An event can be indexed under an
+/// address without changing it. For example, a node may report a sandbox that uses the address but
+/// has no allocation in the ledger.
 pub(super) fn changes_address(group: &EventGroup, address: IpAddr) -> bool {
     let is_its = |change: &Change| matches!(change, Change::Address { address: at, .. } if lists(&[*at], address));
     group.changes.iter().any(is_its)
@@ -38,8 +38,8 @@ pub(super) fn changes_address(group: &EventGroup, address: IpAddr) -> bool {
 // === impl WhoHas ===
 
 impl WhoHas {
-    /// Returns the state of `address` after `group`, which must be the last event group that
-    /// changed it.
+    /// Returns the state of `address` after the events in `group`. They must be the last events
+    /// that changed the address before the moment of interest.
     pub(super) fn after(group: &EventGroup, address: IpAddr, revision: Revision) -> Self {
         let mut answer = Self {
             since_wall_ms: group.wall_time_ms,
@@ -73,8 +73,8 @@ impl WhoHas {
         answer
     }
 
-    /// Returns the state of `address` before `group`, which must be the oldest retained event group
-    /// that changed it.
+    /// Returns the state of `address` before the events in `group`. They must be the oldest events
+    /// in the history that changed the address.
     pub(super) fn before(group: &EventGroup, address: IpAddr) -> Self {
         let mut changes = group.changes.iter();
         let first = changes.find_map(|change| match change {

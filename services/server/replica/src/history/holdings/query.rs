@@ -10,8 +10,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Address ranges with up to this many addresses in total are looked up in the history's index.
-/// Larger ranges are scanned. Lists of single addresses always use the index.
+/// If the queried ranges contain at most this many addresses in total, each address is looked up in
+/// the history's index. For larger ranges, the history is scanned instead. A list of single
+/// addresses always uses the index.
 const INDEXED_ADDRESSES_MAX: usize = 10_000;
 /// A query for up to this many addresses reads the ledger directly on the raft thread, because that
 /// is faster than copying the ledger.
@@ -94,8 +95,9 @@ impl Addresses {
         for range in merge(ranges) {
             let mut first = number(range.first);
             let last = number(range.last);
-            // IPv4 addresses are numbered inside the IPv6 space, below all real IPv6 subnets. Skip
-            // them, so that a range such as ::/0 does not match IPv4 addresses.
+            // In our numbering, IPv4 addresses occupy a block of the IPv6 space that lies below all
+            // real IPv6 subnets. Start an IPv6 range after that block, so that a range such as ::/0
+            // does not match IPv4 addresses.
             if range.first.is_ipv6() && first < ipv4_first {
                 first = ipv4_last + 1;
             }
@@ -166,9 +168,9 @@ impl Addresses {
 #[derive(Clone, Debug, Default)]
 pub struct Query {
     pub addresses: Addresses,
-    /// The patterns for the cluster name. A holder must match all of them, and likewise all
-    /// `namespaces`. There can be several, because several fields of a request can name a cluster
-    /// or namespace.
+    /// The patterns that a holder's cluster name must match. Several fields of a request can name a
+    /// cluster, so there can be several patterns, and all of them must match. The same goes for
+    /// `namespaces`.
     pub clusters: Vec<Pattern>,
     pub namespaces: Vec<Pattern>,
     pub pod: Pattern,
@@ -181,8 +183,8 @@ pub struct Query {
     /// The time limit for building one page. The page ends after this time, provided that it has
     /// made some progress.
     pub page_time: Duration,
-    /// The estimates for events recorded with a wrong clock, from
-    /// [`crate::history::Reader::corrections`].
+    /// The corrections for the times of events that were recorded with a wrong clock. They come
+    /// from [`crate::history::Reader::corrections`].
     pub corrections: Arc<Corrections>,
 }
 
@@ -204,8 +206,8 @@ impl Query {
         Some(named.map(|(id, _)| posting::vswitch_id(id)).collect())
     }
 
-    /// Returns true if the query needs so little of the ledger that its [`super::Present`] may be
-    /// built on the raft thread.
+    /// Returns true if the query needs only a little data from the ledger. That data (a
+    /// [`super::Present`]) may then be copied directly on the raft thread.
     pub fn is_small(&self) -> bool {
         self.addresses.is_indexed
             && self.addresses.spans.len() <= FEW_ADDRESSES
@@ -213,8 +215,8 @@ impl Query {
             && !self.with_nodes
     }
 
-    /// Returns true if the holder matches the query's filters, as far as its own row shows. Node
-    /// and vSwitch names are not checked here.
+    /// Returns true if the holder matches the filters that can be checked from its own ledger row.
+    /// That row has no node or vSwitch names, so those filters are not checked here.
     pub fn admits(&self, holder: &Holder) -> bool {
         let [cluster, namespace, pod] = holder.names();
         let has_claim = || {

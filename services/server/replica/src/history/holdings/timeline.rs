@@ -1,6 +1,7 @@
-//! An in-memory timeline of the changes to reservations and to nodes' own addresses. It is needed
-//! because the history's index cannot find these changes by address, and because a vSwitch with
-//! thousands of reservations is too slow to decode for every query.
+//! An in-memory timeline of the changes to address reservations and to the nodes' own addresses.
+//!
+//! It is needed for two reasons. The history's index cannot find these changes by address. Also, a
+//! vSwitch with thousands of reservations is too slow to decode for every query.
 
 use super::holder::{Handover, single};
 use super::{Addresses, End, Holder, Holding, Period, Present};
@@ -16,7 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// An address range, paired with the id of the vSwitch that reserves it or the node that has it.
+/// An address range, and the id of its holder. The holder is either the vSwitch that reserves the
+/// range, or the node whose own address it is.
 type Place = (AddressRange, u64);
 
 /// The changes to reservations and to nodes' own addresses, read from the history into memory. It
@@ -29,7 +31,8 @@ pub struct Timeline {
     changes: BTreeMap<Place, Vec<(Arc<End>, Handover)>>,
     pub(super) deleted_vswitches: BTreeMap<VSwitchId, VSwitchName>,
     removals: Vec<(NodeId, NodeName, Arc<End>)>,
-    /// The numeric address ranges that subnets had before their vSwitches were changed or deleted.
+    /// The former subnets of vSwitches that have been changed or deleted. Each is given by the
+    /// numeric values of its first and last address.
     former_subnets: BTreeSet<(u128, u128)>,
 }
 
@@ -80,9 +83,11 @@ impl Reader {
         .await
     }
 
-    /// Updates the in-memory timeline of reservations and node addresses to `revision`, which must
-    /// be durable, and returns it. Returns `None` if the deadline passes first; the next call
-    /// continues from there.
+    /// Returns the in-memory timeline of reservations and node addresses, after bringing it up to
+    /// `revision`. That revision must already be durable.
+    ///
+    /// Returns `None` if the deadline passes first. The next call then continues where this one
+    /// stopped.
     pub(super) fn timeline(
         &self,
         revision: Revision,
@@ -90,8 +95,8 @@ impl Reader {
     ) -> Result<Option<MutexGuard<'_, Timeline>>, Failure> {
         let mut timeline = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
         if timeline.trim(self.store.floor()) {
-            // Rebuild the cache of removed nodes' names from the retained events. Otherwise it
-            // would grow with every node that ever existed.
+            // Old events have been deleted, so rebuild the cache of removed nodes' names from the
+            // remaining ones. Otherwise the cache would grow with every node that ever existed.
             let kept = timeline.removals.iter();
             *self.removed_nodes() = kept.map(|(id, name, _)| (*id, name.clone())).collect();
         }
@@ -119,8 +124,8 @@ impl Reader {
 }
 
 impl Timeline {
-    /// Drops the changes before revision `floor`, which retention has deleted. Returns true if
-    /// `floor` differs from the previous call's.
+    /// Drops the changes before revision `floor`, because they have been deleted from the history.
+    /// Returns true if `floor` has changed since the previous call.
     fn trim(&mut self, floor: u64) -> bool {
         let has_moved = std::mem::replace(&mut self.floor, floor) != floor;
         if has_moved {
@@ -174,8 +179,8 @@ impl Timeline {
         self.through = group.revision.0;
     }
 
-    /// Returns, for each queried address, whether it has been in any subnet during the retained
-    /// history. Other addresses have no events.
+    /// Returns, for each queried address, whether it has been in one of our subnets at any time
+    /// that the history covers. An address that never was has no events.
     pub(super) fn in_subnets(&self, addresses: &Addresses, present: &Present) -> Vec<bool> {
         let spans = &addresses.spans;
         let mut found = vec![false; spans.len()];
@@ -191,8 +196,9 @@ impl Timeline {
         found
     }
 
-    /// Returns the holdings of reservations and nodes for the queried addresses, as of the cursor's
-    /// revision. Later changes do not affect the order, so it is stable across pages.
+    /// Returns the periods during which reservations and nodes held the queried addresses, as of
+    /// the cursor's revision. Later changes do not affect the order of the results, so all pages
+    /// see the same order.
     pub(super) fn holdings(
         &self,
         addresses: &Addresses,
