@@ -118,8 +118,8 @@ impl Kernel {
         let mut question = RouteMessage::default();
         question.header.address_family = family(is_ipv6);
         question.attributes = vec![RouteAttribute::Table(table)];
-        // The overlay's table is too large to read in full. Have the kernel return only the routes
-        // with the protocols that manually added routes have.
+        // The overlay's table is too large to read in full. So ask the kernel only for routes with
+        // the protocol `boot` or `static`, which is how manually added routes are tagged.
         let makers: &[RouteProtocol] = if table == POD_TABLE {
             &[RouteProtocol::Boot, RouteProtocol::Static]
         } else {
@@ -134,8 +134,9 @@ impl Kernel {
         Ok(())
     }
 
-    /// Removes other programs' routes whose only interface is `link`, if `is_meant` returns true
-    /// for their table and destination.
+    /// Removes routes that other programs have added through the interface `link`. A route is
+    /// removed only if it uses no other interface, and `is_meant` returns true for its table and
+    /// destination.
     pub fn remove_foreign_routes(
         &mut self,
         link: u32,
@@ -147,8 +148,8 @@ impl Kernel {
             self.dump_routes(question, |route| Some((read_route(route.clone())?, route)))?;
         for (route, mut message) in routes {
             if route.links == [link] && is_meant(table(&message), route.to) {
-                // Keep only the attributes that identify the route. The kernel rejects a delete
-                // request that has some of the flags and attributes that it lists.
+                // Keep only the attributes that identify the route. A listed route has some flags
+                // and attributes that the kernel would reject in a delete request.
                 message.header.flags = RouteFlags::empty();
                 message.attributes.retain(|attribute| {
                     use RouteAttribute::*;
@@ -235,9 +236,11 @@ fn read_rule(message: RuleMessage) -> Option<ForeignRule> {
     (!is_idle).then_some(rule)
 }
 
-/// Decodes another program's route. Returns `None` for a `throw` route, which passes the packet on
-/// to the next rule. Also returns `None` for Berth's own routes, unless an MTU or an encapsulation
-/// has been added to them.
+/// Decodes a route that another program has added or changed.
+///
+/// Returns `None` for a `throw` route, which only passes the packet on to the next routing rule.
+/// Also returns `None` for Berth's own routes, unless someone has added an MTU or an encapsulation
+/// to them.
 fn read_route(message: RouteMessage) -> Option<ForeignRoute> {
     let route = read_any_route(&message)?;
     let is_own = OWN.map(protocol).contains(&message.header.protocol)

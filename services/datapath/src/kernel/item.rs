@@ -1,5 +1,6 @@
 //! Represents routes, rules, addresses, neighbours and sysctls as values that can be added to the
-//! kernel and removed. This covers all of the data path except creating interfaces and nftables.
+//! kernel and removed from it. Creating interfaces and writing nftables rules are handled by other
+//! modules.
 
 use std::borrow::Borrow;
 use std::net::IpAddr;
@@ -32,8 +33,8 @@ pub const EGRESS_IP_PRIORITIES: Range<u32> = 980..983;
 /// with its own number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// The kernel's default protocol (`boot`). Terway's routes have it, but so may those of other
-    /// programs.
+    /// The kernel's default protocol (`boot`). The routes of Terway (Alibaba Cloud's CNI plugin)
+    /// have this number, but so may the routes of other programs.
     Terway = 3,
     EgressIp = 94,
     /// Routes that are exported for a routing daemon to read, and are not used for forwarding.
@@ -110,8 +111,9 @@ pub enum Selector {
         mark: Mark,
     },
     FromMarked(IpNet, Mark),
-    /// Matches packets that arrive on a pod's side link, which is the extra veth between the node
-    /// and a pod that has its own ENI or ipvlan interface. The link's name is derived from `mac`.
+    /// Matches packets that arrive on a pod's side link. A pod that has its own ENI or ipvlan
+    /// interface also gets a veth to the node, which Berth calls the side link. The link's name is
+    /// derived from `mac`.
     SideLink {
         is_ipv6: bool,
         mac: Mac,
@@ -136,9 +138,10 @@ impl Kernel {
     /// default send buffer.
     pub const BATCH_ITEMS: usize = 256;
 
-    /// Adds or replaces routes, neighbours and FDB entries with a single system call. Returns false
-    /// if an item is of any other kind, or if the kernel rejected one. The caller can then retry
-    /// each item with [`Self::add`], which reports the cause.
+    /// Adds or replaces routes, neighbours and FDB entries with a single system call.
+    ///
+    /// Returns false if the kernel rejects an item, or if `items` contains any other kind of item.
+    /// The caller can then retry each item with [`Self::add`], which reports the cause.
     pub fn replace_batch(&mut self, items: &[impl Borrow<Item>]) -> bool {
         let requests = items.iter().map(|item| match item.borrow() {
             item @ (Item::Route { .. } | Item::Neighbour { .. } | Item::Fdb { .. }) => {
@@ -171,8 +174,8 @@ impl Kernel {
             Item::Address { .. } | Item::Rule { .. } => NLM_F_EXCL,
             Item::Fdb { .. } | Item::Neighbour { .. } | Item::Proxy { .. } => NLM_F_REPLACE,
             // Replace an existing route atomically, so that an address that moves between nodes is
-            // never without a route. The route to a local pod has a different metric, so it is not
-            // replaced.
+            // never without a route. This cannot overwrite the route to a local pod, because that
+            // route has a different metric.
             Item::Route { .. }
                 if [Protocol::Overlay, Protocol::EgressIp].contains(&self.protocol) =>
             {

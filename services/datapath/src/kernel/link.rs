@@ -37,8 +37,9 @@ pub struct Link {
     /// route's gateway.
     pub lacks_arp: bool,
     pub is_loopback: bool,
-    /// True for any virtual interface other than a veth, such as a VLAN or ipvlan. It may share the
-    /// MAC address of its parent, so it must not be mistaken for an ENI.
+    /// True for any virtual interface other than a veth, such as a VLAN or ipvlan. Such an
+    /// interface may share the MAC address of its parent, so this flag keeps it from being mistaken
+    /// for an ENI.
     pub is_stacked: bool,
     pub is_bridge: bool,
     /// True for a network card, a bond or a VLAN.
@@ -48,8 +49,8 @@ pub struct Link {
     /// The index of the bridge or bond that this interface is a port of.
     pub controller: Option<u32>,
     pub vxlan: Option<Vxlan>,
-    /// True for a VXLAN device with options that make its outer headers differ from those of a
-    /// device as Berth creates it.
+    /// True if this is a VXLAN device with options that change its outer headers, such as a TTL or
+    /// TOS. Berth sets no such options on its own device.
     pub has_header_options: bool,
     pub has_xdp: bool,
     /// True if the interface's GSO size or segment limit is lower than the kernel's default.
@@ -69,8 +70,8 @@ pub struct Vxlan {
 #[derive(Clone, Copy, Debug)]
 pub enum Stacked {
     Ipvlan,
-    /// A VLAN interface with this ID. It inherits the trunk ENI's MAC address, which is the only
-    /// source MAC that the VPC is known to accept.
+    /// A VLAN interface with this ID. It inherits the MAC address of the trunk ENI, because that is
+    /// the only source MAC that the VPC is known to accept.
     Vlan(u16),
 }
 
@@ -129,8 +130,8 @@ impl Link {
         self.mac.marks(&self.name) || self.name == DEVICE
     }
 
-    /// Returns true if this is a veth that Berth has taken over from Terway. Terway sets no alias
-    /// on its veths, so an alias shows that Berth has adopted it.
+    /// Returns true if this is a veth that Berth has taken over from Terway, the previous CNI
+    /// plugin. Berth sets an alias on such a veth, whereas Terway never sets one.
     pub fn is_adopted(&self) -> bool {
         self.name.starts_with(TERWAY_PREFIX) && !self.alias.is_empty()
     }

@@ -87,8 +87,9 @@ impl Kernel {
         })
     }
 
-    /// Returns the remote endpoints in a VXLAN device's forwarding database. They are available in
-    /// the kernel even before the agent has reached a server.
+    /// Returns the other nodes' addresses from a VXLAN device's forwarding database. The kernel
+    /// keeps these entries across restarts of the agent, so they are available even before the
+    /// agent has reached a server.
     pub fn tunnel_peers(&mut self, device: u32) -> Result<BTreeSet<IpAddr>, Error> {
         let node = |entry| match entry {
             Item::Fdb { node, .. } => Some(node),
@@ -122,9 +123,10 @@ impl Kernel {
         Ok(global.map(|(link, network, _)| (link, network)).collect())
     }
 
-    /// Lists the addresses with the given scope, or all addresses if `scope` is `None`. The scope
-    /// is checked before a message is decoded. Every pod's veth has link-local addresses, and
-    /// decoding those would make each CNI ADD slower as pods are added.
+    /// Lists the addresses with the given scope, or all addresses if `scope` is `None`.
+    ///
+    /// For speed, the scope is checked before a message is decoded. Every pod's veth has link-local
+    /// addresses, so decoding them all would make each CNI ADD slower as pods are added.
     fn scoped_addresses(
         &mut self,
         scope: Option<AddressScope>,

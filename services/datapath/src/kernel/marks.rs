@@ -1,5 +1,5 @@
-//! The bits of the packet mark that Berth uses. They avoid the bits of other programs, which the
-//! manual lists.
+//! The bits of the packet mark that Berth uses. They are chosen not to collide with the bits that
+//! other programs use. Berth's manual lists those programs and their bits.
 
 use std::fmt;
 
@@ -7,8 +7,9 @@ use std::fmt;
 /// node's own packets. The AWS VPC CNI plugin uses the same bit for the same purpose, so other
 /// programs already avoid it.
 pub const MARK: u32 = 0x80;
-/// The mark bit for packets of a fast-path flow that have to pass through the node's network stack.
-/// nftables must neither track them nor check them against NetworkPolicies.
+/// The mark bit for a packet that has to pass through the node's network stack although its flow is
+/// on the eBPF fast path. nftables must neither track such a packet nor check it against
+/// NetworkPolicies.
 pub const FAST_MARK: u32 = 0x10;
 /// Packets with this mark bit are routed back into the pod that sent them, so that they leave
 /// through the pod's own ENI.

@@ -29,13 +29,13 @@ pub fn protocol(own: Protocol) -> RouteProtocol {
     RouteProtocol::from(own as u8)
 }
 
-/// Returns the routing protocol number to put on the rules of `own`.
+/// Returns the routing protocol number with which the feature `own` tags its routing rules.
 ///
-/// systemd-networkd deletes all rules whose protocol is not `kernel` when it restarts, so several
-/// features use that protocol. Their rules are recognised in other ways:
-/// - the overlay's by the priorities 970 to 979, or by the tables 97000 and 97001,
-/// - those of announced subnets by [`SOURCE_TABLES`], and
-/// - those of egress claims by their priorities.
+/// When systemd-networkd restarts, it deletes all rules whose protocol is not `kernel`. So several
+/// features use that protocol instead of their own number, and recognise their rules in other ways:
+/// - The overlay's rules have a priority from 970 to 979, or use table 97000 or 97001.
+/// - The rules for announced subnets use a table in [`SOURCE_TABLES`].
+/// - The rules for egress claims have their own range of priorities.
 fn rule_protocol(own: Protocol) -> RouteProtocol {
     match own {
         Protocol::Announce | Protocol::Overlay | Protocol::EgressIp => RouteProtocol::Kernel,
@@ -109,16 +109,16 @@ pub fn encode(item: &Item, own: Protocol, adds: bool) -> Option<Message> {
     }
 }
 
-/// Builds the netlink message for an address. Duplicate address detection is disabled, because the
-/// ledger already guarantees that the address is unique, and the check would take a second.
+/// Builds the netlink message for an address. Duplicate address detection is disabled, because it
+/// would take a second and Berth's servers already guarantee that the address is unique.
 pub fn address(link: u32, network: IpNet) -> AddressMessage {
     let (address, mut message) = (network.addr(), AddressMessage::default());
     message.header.family = family(address.is_ipv6());
     message.header.prefix_len = network.prefix_len();
     message.header.index = link;
     if matches!(address, IpAddr::V4(address) if address.is_link_local()) {
-        // Give the pods' link-local gateway address host scope. The node must reply to ARP for it,
-        // but must never choose it as a source address.
+        // Use host scope for the link-local address that pods use as their gateway. The node must
+        // reply to ARP requests for that address, but must never choose it as a source address.
         message.header.scope = AddressScope::Host;
     }
     message.attributes = vec![

@@ -62,8 +62,8 @@ pub struct HostChanges {
     pub namespaces: BTreeSet<u64>,
 }
 
-/// Decides which nftables notifications are relevant. Those about kube-proxy's per-Service chains
-/// almost never are.
+/// Decides which nftables notifications are relevant to the agent. For example, changes to
+/// kube-proxy's per-Service chains are almost never relevant.
 #[derive(Debug, Default)]
 pub struct RuleFilter {
     /// The base chains from the last listing, plus those that notifications have reported since.
@@ -72,10 +72,11 @@ pub struct RuleFilter {
     pub bases_version: u64,
     /// The names of the chains and sets, by table, whose changes are reported to listeners.
     pub watched: BTreeMap<TableId, BTreeSet<String>>,
-    /// The chains and sets whose changes are reported to NAT listeners. They are tracked separately
-    /// from `watched`, because they change whenever a Service does.
+    /// The chains and sets whose changes are reported under `Topic::Nat`. They are tracked
+    /// separately from `watched`, because NAT chains change whenever a Service does.
     pub watched_nat: BTreeMap<TableId, BTreeSet<String>>,
-    /// True if something relevant to NAT listeners has changed since this flag was last reset.
+    /// True if a change that belongs under `Topic::Nat` has happened since this flag was last
+    /// reset.
     pub has_nat_change: bool,
 }
 
@@ -115,14 +116,16 @@ impl Source {
 }
 
 /// Builds a classic BPF socket filter that drops notifications about the overlay's routes to pods.
-/// Without it, every pod in the cluster would wake the monitor, and the queue would overflow.
+/// Without it, the monitor would wake up whenever a pod starts or stops anywhere in the cluster,
+/// and its queue would overflow.
 fn route_filter() -> [SockFilter; 6] {
     const LOAD_BYTE: u16 = 0x30;
     const LOAD_WORD: u16 = 0x20;
     const JUMP_IF_EQUAL: u16 = 0x15;
     const RETURN: u16 = 0x06;
-    // The offset of a route's protocol. Rule messages have a reserved zero byte there, so they
-    // never match. The table's offset below relies on the table being a route's first attribute.
+    // The offset of the protocol field in a route message. Rule messages have a reserved zero byte
+    // there, so they never match. `TABLE_OFFSET` assumes that the table is a route's first
+    // attribute.
     const PROTOCOL_OFFSET: u32 = HEADER_BYTES as u32 + 5;
     const TABLE_OFFSET: u32 = HEADER_BYTES as u32 + 16;
     [

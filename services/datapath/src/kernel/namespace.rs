@@ -35,8 +35,8 @@ impl Namespace {
     /// no other code can run in a pod's namespace by mistake.
     pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         let enter = || {
-            // Ignore an error if the thread is already in this namespace. The kernel does not let
-            // an unprivileged user enter even the current one.
+            // Ignore an error if the thread is already in this namespace. An unprivileged user is
+            // not allowed to enter any namespace, not even the one that it is already in.
             let is_current = || Self::current().is_ok_and(|own| own.inode == self.inode);
             match move_into_link_name_space(self.file.as_fd(), Some(LinkNameSpaceType::Network)) {
                 Err(error) if !is_current() => Err(error.into()),

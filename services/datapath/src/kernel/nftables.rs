@@ -1,8 +1,8 @@
 //! Represents nftables tables as values, and writes them to the kernel in netlink transactions. All
 //! of Berth's nftables changes go through this module.
 //!
-//! It does not run the `nft` tool, because an older `nft` crashes on rules that a newer one on the
-//! host has written. The numeric constants come from `linux/netfilter/nf_tables.h`.
+//! It does not run the `nft` tool, because `nft` can crash on rules that a newer version of it has
+//! written on the host. The numeric constants come from `linux/netfilter/nf_tables.h`.
 
 mod field;
 mod foreign;
@@ -165,8 +165,8 @@ impl Nftables {
         self.0.send_batch(&transaction.encode(false))
     }
 
-    /// Returns the number of rules in a table, or 0 if it cannot be read. This detects a flushed
-    /// table, which keeps its chains but loses its rules.
+    /// Returns the number of rules in a table, or 0 if the table cannot be read. Callers use this
+    /// to detect a flushed table, which keeps its chains but loses its rules.
     pub fn rule_count(&mut self, table: &TableId) -> usize {
         self.rules(table, None).map_or(0, |rules| rules.len())
     }

@@ -168,8 +168,10 @@ impl Conntrack {
     }
 
     /// Adds a conntrack entry without NAT for a connection that is already in progress. It replaces
-    /// any entry with the same addresses and ports. With `Phase::Closing`, the entry is waiting
-    /// only for the second FIN.
+    /// any entry with the same addresses and ports.
+    ///
+    /// With `Phase::Closing`, the entry describes a connection that one end has closed, so
+    /// conntrack expects just one more FIN.
     pub fn insert(
         &mut self,
         request: Tuple,
