@@ -1,5 +1,6 @@
-//! Implements `berthctl recover`, which rebuilds a cluster without a backup, and shows or confirms
-//! what a rebuilt cluster is waiting for.
+//! Implements `berthctl recover`, which rebuilds a cluster from a surviving server's data. Its
+//! subcommands show which nodes a rebuilt cluster is still waiting for, and let the user confirm
+//! those nodes.
 
 mod confirm;
 mod force;
@@ -36,7 +37,8 @@ pub struct Recover {
     /// The subcommand to run, or `None` for a full recovery on Kubernetes.
     #[command(subcommand)]
     pub verb: Option<Command>,
-    /// Decide about another ledger that `check` has named, such as that of an earlier installation
+    /// What to do with a second ledger that `check` has reported, such as one from an earlier
+    /// installation
     #[arg(long, value_enum, ignore_case = true, value_name = "DECISION")]
     pub other_ledger: Option<rebuild::recover::OtherLedger>,
     #[command(flatten)]

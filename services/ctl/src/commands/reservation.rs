@@ -94,9 +94,11 @@ fn same(among: Vec<v1::Reservation>, range: &str) -> Option<v1::Reservation> {
         .find(|one| parse::ranges(&one.range).ok() == parse::ranges(range).ok())
 }
 
-/// Builds a helpful error for a `range` that could not be deleted because it only overlaps a
-/// reservation or an exclusion. Returns `None` in other cases, where the server's own error is
-/// sufficient.
+/// Builds a helpful error after the server refused to delete the reservation `range`. It handles
+/// two mistakes: `range` differs from the reservation that it overlaps, or it overlaps an exclusion
+/// instead.
+///
+/// Returns `None` in other cases, where the server's own error is sufficient.
 async fn not_deleted(session: &Session, range: &str) -> Option<Error> {
     let [asked] = parse::ranges(range).ok()?[..] else {
         return None;

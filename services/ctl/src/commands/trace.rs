@@ -32,7 +32,7 @@ pub struct Trace {
     /// is TCP
     #[arg(short, long)]
     port: Port,
-    /// The Kubernetes cluster, if this Berth serves several
+    /// The name of the Kubernetes cluster, if this Berth installation serves several
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
 }

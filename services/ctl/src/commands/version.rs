@@ -42,8 +42,8 @@ impl Version {
         }
     }
 
-    /// Returns a result with only berthctl's own version. `failure` is the reason why the servers
-    /// could not be contacted, if that was attempted.
+    /// Returns a result that contains only berthctl's own version. If we tried to contact the
+    /// servers and failed, `failure` is that error.
     pub fn without_servers(failure: Option<Error>) -> Box<dyn Document> {
         let mut releases = Releases::own();
         releases

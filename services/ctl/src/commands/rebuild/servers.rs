@@ -41,9 +41,9 @@ struct Record {
 }
 
 impl Record {
-    /// Returns true if this progress record still applies. An old record is ignored once the
-    /// StatefulSet is at full size again, because a user may have finished that run by hand and the
-    /// record must not mislead a later run.
+    /// Returns true if this progress record still applies. The record stops applying when it is
+    /// older than `PROGRESS_LASTS_S` and the StatefulSet is back at its full size. A user has then
+    /// probably finished that run by hand, and the record would mislead a later run.
     fn is_current(&self, scaled_to: u64) -> bool {
         scaled_to < self.replicas || now_s() < self.written_s + PROGRESS_LASTS_S
     }
@@ -188,9 +188,9 @@ impl Servers {
         Ok(())
     }
 
-    /// Creates the ConfigMap that makes servers with empty volumes wait to join the first server,
-    /// rather than form a new cluster. The operator also creates it, but only after it has seen a
-    /// leader.
+    /// Creates a ConfigMap that stops servers with empty volumes from forming a new cluster. They
+    /// wait to join the first server instead. The operator creates the same ConfigMap, but only
+    /// after it has seen a leader, so it may not exist yet.
     pub fn forbid_bootstrap(&self) -> Result<(), Error> {
         if self.get("configmaps", "berth-cluster")?.is_some() {
             return Ok(());
@@ -231,8 +231,10 @@ impl Servers {
     }
 
     /// Removes berthctl's field manager from the StatefulSet. Otherwise Helm's server-side apply
-    /// would later refuse to change the replica count. This fails if a concurrent status update
-    /// reorders the list of managers.
+    /// would later refuse to change the replica count.
+    ///
+    /// The patch identifies the manager by its position in the list. It fails if a concurrent
+    /// status update reorders that list.
     fn disown(&self) -> Result<(), Error> {
         let get = [
             "statefulsets",
@@ -278,8 +280,8 @@ impl Servers {
         Ok(())
     }
 
-    /// Starts the servers one at a time, so that no other server takes the node that holds the
-    /// first server's volume.
+    /// Starts the servers one at a time. The first server can only run on the node that holds its
+    /// volume, and another server must not take that node first.
     pub fn start(&self) -> Result<(), Error> {
         for number in 0..self.replicas {
             let pod = format!("berth-{number}");
@@ -294,9 +296,9 @@ impl Servers {
             wait(self.timeout, || {
                 Ok(match self.get("pods", &pod)? {
                     Some(found) if is_ready(&found) => Look::Done(()),
-                    // Do not wait for a later server that cannot be scheduled. The first server is
-                    // a working cluster by itself, and pods should not have to wait for new
-                    // machines.
+                    // If a server other than the first cannot be scheduled, do not wait for it. The
+                    // first server is a working cluster by itself. The user's pods should not have
+                    // to wait until new machines are added.
                     Some(found) if number > 0 && condition(&found, "PodScheduled") == "False" => {
                         note(&format!(
                             "{pod} cannot be scheduled yet, and will join the cluster once it has a node: {}",

@@ -21,8 +21,8 @@ pub struct Survivor {
     pub candidate: Candidate,
 }
 
-/// The operator's list of the server data that it has found on the nodes, read from its ConfigMap.
-/// It is empty if the operator is too old to publish one.
+/// The operator's list of the Berth data directories that it has found on the nodes. The list is
+/// read from the operator's ConfigMap. It is empty if the operator is too old to publish one.
 pub struct Published(Value);
 
 impl Published {
@@ -42,8 +42,8 @@ impl Published {
             .collect()
     }
 
-    /// Tells the operator that a user has made a decision about the other ledgers that it found on
-    /// the nodes.
+    /// The operator waits for a user's decision if it finds a second ledger on the nodes, such as
+    /// one from an earlier installation. This tells the operator that the user has decided.
     pub fn decide(&self, servers: &Servers) -> Result<(), Error> {
         if self.undecided().is_empty() {
             return Ok(());
@@ -124,9 +124,11 @@ pub fn inspect(
     Ok(survivors)
 }
 
-/// Returns true if `own` is the data of a server that has been removed from the cluster, according
-/// to newer data in `all`. Such data is only a last resort, so the operator's summary is good
-/// enough and the data is not read.
+/// Returns true if `own` describes the data of a server that was later removed from the cluster. We
+/// know that if newer data in `all` no longer lists that server as a member.
+///
+/// A recovery uses such data only as a last resort. So the caller relies on the operator's summary,
+/// and does not read the data itself.
 fn is_retired(own: &Summary, all: &[Location]) -> bool {
     let mut others = all.iter().flat_map(|folder| &folder.summary);
     others.any(|other| {
@@ -149,8 +151,8 @@ fn read(servers: &Servers, place: &str, label: String) -> Result<Option<Candidat
             return Ok(None);
         }
     };
-    // Fall back to the top-level object. Servers before 0.8.0 print no `summary`, but have some of
-    // its fields there.
+    // Servers before 0.8.0 print no `summary` object, but have some of its fields at the top level.
+    // Read the fields from there in that case.
     let mut summary =
         Summary::deserialize(found.get("summary").unwrap_or(&found)).map_err(Error::Json)?;
     summary.has_whole_history = items(&found["missing_history"]).next().is_none();

@@ -1,6 +1,8 @@
 //! Runs an offline `berthd` command in a helper pod. The pod is derived from the servers' pod
-//! template, so it has the same image, permissions and access to backups. It also uses the host
-//! network, since pods cannot get addresses while the servers are down.
+//! template, so it has the same image, permissions and access to backups.
+//!
+//! The helper pod uses the host network, because ordinary pods cannot get addresses while the
+//! servers are down.
 
 use std::time::Duration;
 
@@ -36,8 +38,10 @@ pub struct Task {
 }
 
 impl Task {
-    /// Runs the task in a new pod and waits for it. The inner error is `berthd`'s own. The outer
-    /// error is a failure in Kubernetes, which implies nothing about the data.
+    /// Runs the task in a new pod and waits for it to finish.
+    ///
+    /// The inner `Err` is an error that `berthd` reported. The outer `Err` means that Kubernetes
+    /// could not run the pod, so we have learned nothing about the data.
     pub fn run(&self, servers: &Servers) -> Result<Outcome, Error> {
         let id: String = berth_client::request_id().chars().rev().take(8).collect();
         let name = format!("berth-rebuild-{id}");

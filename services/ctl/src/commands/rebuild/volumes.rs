@@ -1,5 +1,5 @@
-//! Manages the servers' PersistentVolumeClaims and PersistentVolumes. A claim is only deleted after
-//! its volume's reclaim policy has been set to `Retain`.
+//! Manages the servers' PersistentVolumeClaims and PersistentVolumes. Before deleting a
+//! PersistentVolumeClaim, we set its volume's reclaim policy to `Retain`, so that no data is lost.
 
 use berth_conventions::output::note;
 use serde_json::{Value, json};

@@ -1,5 +1,6 @@
-//! Implements `berthctl recover confirm`, with which a user confirms after a restore that a node
-//! runs no unknown pods.
+//! Implements `berthctl recover confirm`. After a restore, Berth waits for each node to report its
+//! pods. With this command, a user confirms instead that a node runs no pods that Berth does not
+//! know.
 
 use berth_proto::v1;
 use clap::Args;
@@ -10,7 +11,7 @@ use berthctl_common::output::Document;
 use berthctl_common::output::view::recovery::Confirmed;
 use berthctl_common::session::Session;
 
-/// After a restore or recovery, confirm that a node runs no pods other than those that Berth knows
+/// After a restore or recovery, confirm that Berth knows all pods that run on a node
 ///
 /// Use this only for a node without berth-agent; an agent reports by itself. If the node runs a pod
 /// whose address is not in the backup, another pod can get the same address.

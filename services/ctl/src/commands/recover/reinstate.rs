@@ -12,9 +12,9 @@ use berthctl_common::session::Session;
 
 /// After a mistaken restore, make the agents accept the old cluster again
 ///
-/// Stop the restored servers first, and send this to the old ones. The nodes then report their
-/// pods, also those that the restored cluster started, and refuse that cluster from then on. New
-/// pods wait for at most 45 s.
+/// Stop the restored servers first, and send this command to the old servers. The nodes then report
+/// all their pods, including those that started under the restored cluster. From then on, the nodes
+/// refuse the restored cluster. New pods wait for at most 45 s.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  berthctl recover reinstate 5f0c1e9a --reason 'the wrong backup was restored'"

@@ -10,11 +10,12 @@ use berthctl_common::output::Document;
 use berthctl_common::output::view::recovery::TakenOver;
 use berthctl_common::session::Session;
 
-/// Let a recovered cluster change all its ENIs, also on instances that have not reported
+/// Let a recovered cluster change all its ENIs, even those on instances whose agents have not
+/// reported
 ///
-/// Berth does this by itself once an agent has reported, and no unreported, running instance
-/// carries its ENIs. Never run it in a drill: the copy would detach ENIs from the original
-/// cluster's pods.
+/// Berth does this automatically once at least one agent has reported, and every running instance
+/// that carries Berth's ENIs has reported too. Never run this command in a recovery drill: the
+/// restored test cluster would detach ENIs from the original cluster's pods.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  berthctl recover take-over --original-is-gone --reason 'the old nodes run no pods'"

@@ -136,8 +136,8 @@ impl Part {
         self.file.write_all(bytes)
     }
 
-    /// Flushes the backup to disk and gives it its final name. Fails rather than overwrite a file
-    /// with that name that has appeared in the meantime.
+    /// Flushes the backup to disk and gives it its final name. If a file with that name has
+    /// appeared in the meantime, this fails instead of overwriting the file.
     fn finish(mut self, file: &Path) -> io::Result<()> {
         self.file.sync_all()?;
         fs::hard_link(&self.path, file)?;

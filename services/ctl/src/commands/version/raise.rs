@@ -8,8 +8,8 @@ use berthctl_common::options::change::Change;
 use berthctl_common::output::Document;
 use berthctl_common::session::Session;
 
-/// Raise the cluster version now, instead of waiting for it to rise after an upgrade. It cannot be
-/// lowered again
+/// Raise the cluster version now, instead of waiting for it to rise automatically after an upgrade.
+/// It cannot be lowered again
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berthctl version raise --to 2 --reason 'upgrade verified'")]
 pub struct Raise {

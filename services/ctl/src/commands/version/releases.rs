@@ -1,5 +1,5 @@
-//! Collects the release of each server from the server itself, and the agents' releases from the
-//! leader.
+//! Collects the release versions of the running programs. Each server reports its own version, and
+//! the leader reports the versions of the agents.
 
 use berth_proto::v1;
 

@@ -8,8 +8,8 @@ use berthctl_common::output::Document;
 use berthctl_common::output::view::version::Versions;
 use berthctl_common::session::Session;
 
-/// Show the cluster version, the versions that each server supports, and why it has not been raised
-/// yet
+/// Show the cluster version, the versions that each server supports, and why the cluster version
+/// has not been raised yet
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berthctl version show -o json | jq .cluster_version")]
 pub struct Show {}

@@ -36,7 +36,7 @@ pub struct Create {
     #[arg(long, value_name = "CIDR", required_unless_present_any = ["ipv6_cidr", "cloud_id"])]
     cidr: Option<String>,
     /// IPv6 subnet, such as fd00:3::/64; with --cidr the vSwitch is dual-stack. With --cloud-id,
-    /// "auto" takes the cloud's
+    /// "auto" reads the subnet from the cloud
     #[arg(long, value_name = "CIDR")]
     ipv6_cidr: Option<String>,
     /// The IPv4 gateway, or "none" [default: the subnet's first address; with --network vpc, the
@@ -57,20 +57,21 @@ pub struct Create {
     /// excludes those that the cloud reserves [default: routed; with --cloud-id, vpc]
     #[arg(long, value_name = "KIND", value_parser = ["routed", "vpc"])]
     network: Option<String>,
-    /// The vSwitch's ID in the cloud (vsw-...), from which Berth reads its zone, CIDR and gateway.
-    /// Berth creates ENIs only in vSwitches that have one
+    /// The vSwitch's ID in the cloud (vsw-...). Berth then reads the zone, CIDR and gateway from
+    /// the cloud. Berth creates ENIs only in vSwitches that have a cloud ID
     #[arg(long, value_name = "ID")]
     cloud_id: Option<String>,
-    /// How a static address leaves an unreachable node. "manual" waits for proof or your
-    /// confirmation that the old pod is gone. With "lease", a node that cannot reach the servers
-    /// blocks the address, which then moves to the pod's new node automatically. "overlay" is like
-    /// "manual", but also moves an evicted pod's address when its node is off or hangs and the
-    /// other nodes drop its packets [default: manual; with --network vpc, Berth waits for the cloud
-    /// to unassign the address]
+    /// How a static address moves away from an unreachable node. "manual" waits until Berth has
+    /// proof, or you confirm, that the old pod is gone. With "lease", a node blocks the address
+    /// when it cannot reach the servers, so the address can move to the pod's new node
+    /// automatically. "overlay" is like "manual", but also moves the address of an evicted pod
+    /// whose node is off or hangs. The other nodes then drop the old node's packets [default:
+    /// manual; with --network vpc, Berth waits for the cloud to unassign the address]
     #[arg(long, value_name = "MODE", value_parser = ["manual", "lease", "overlay"], ignore_case = true)]
     fencing: Option<String>,
-    /// Whether pods that name no vSwitch get its addresses [default: true, but false if it is
-    /// announced or not masqueraded beside a pod network]
+    /// Whether pods that do not name a vSwitch may get addresses from this one [default: true; but
+    /// false if this vSwitch is announced or not masqueraded, and another vSwitch can serve
+    /// ordinary pods]
     #[arg(long, value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
     auto_assign: Option<bool>,
     #[command(flatten)]

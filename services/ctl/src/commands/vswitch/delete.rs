@@ -9,7 +9,8 @@ use berthctl_common::output::Document;
 use berthctl_common::output::view::removal::Done;
 use berthctl_common::session::Session;
 
-/// Delete a vSwitch that is no longer in use. Warm addresses on nodes are released automatically
+/// Delete a vSwitch that is no longer in use. The warm (pre-allocated) addresses that nodes keep
+/// from it are released automatically
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berthctl vswitch delete zone-a --reason 'zone closed'")]
 pub struct Delete {

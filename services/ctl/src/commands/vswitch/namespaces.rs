@@ -24,8 +24,10 @@ pub struct Namespaces {
     namespaces: Vec<String>,
 }
 
-/// Validates a namespace name. This is checked locally, because the server would only reject it in
-/// a second call, after the command's main change had been made.
+/// Validates a namespace name.
+///
+/// A command first makes its main change, and then sets the namespaces in a second call. If we left
+/// the check to the server, the command would fail halfway.
 fn name(text: &str) -> Result<String, &'static str> {
     let is_allowed = |c| matches!(c, 'a'..='z' | '0'..='9' | '-');
     match text.trim() {
@@ -52,7 +54,7 @@ impl Namespaces {
         }
         let request = v1::SetNamespacesRequest {
             // Use a new request ID, because the user's ID was already used for the command's first
-            // call. This call is safe to repeat without it.
+            // call. Setting the namespaces is idempotent, so a retry does not need the user's ID.
             change: Some(v1::Change {
                 request_id: String::new(),
                 ..change.to_wire()

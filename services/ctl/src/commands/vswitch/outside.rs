@@ -12,25 +12,26 @@ use berthctl_common::options::{boolean, field_mask};
 #[derive(Debug, Args)]
 pub struct Outside {
     /// Whether hosts outside the cluster see the node's address in place of the pod's: true, false
-    /// or default. By default an announced vSwitch is not masqueraded, and any other follows the
-    /// conflist's ipMasq
+    /// or default. By default, a vSwitch with --announce is not masqueraded, and other vSwitches
+    /// follow ipMasq in the CNI configuration
     #[arg(long, value_name = "BOOL", value_parser = or_default(boolean::parse))]
     masquerade: Option<Resettable<bool>>,
     /// Destinations that always see the pod's own address; repeat the option or separate CIDRs with
     /// commas. Replaces the current list, and '' clears it
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     masquerade_exempt: Vec<String>,
-    /// How hosts outside the cluster find a pod. With "link" its node answers ARP and ND; with
-    /// "bgp" the nodes send routes to the peers of `berthctl bgp set`. A new vSwitch has "none"
+    /// How hosts outside the cluster learn where a pod is. With "link", the pod's node answers ARP
+    /// and ND requests. With "bgp", the nodes send routes to the peers of `berthctl bgp set`. A new
+    /// vSwitch has "none"
     #[arg(long, value_name = "MODE", value_parser = ["none", "link", "bgp"], ignore_case = true)]
     announce: Option<String>,
-    /// The nodes' interface for --announce link. By default, and after '', it is the one whose
-    /// network holds the subnet, or else the uplink
+    /// The network interface on which the nodes answer for --announce link; '' restores the
+    /// default. The default is the interface whose network contains the subnet, or else the uplink
     #[arg(long, value_name = "NAME")]
     interface: Option<String>,
-    /// The router through which an announced vSwitch's packets leave, one for each family; ''
-    /// clears it. By default it is a --gateway that you give, or a directly connected eBGP peer.
-    /// Without any, the node's routes decide
+    /// The router through which the packets of an announced vSwitch leave, one for each IP family;
+    /// '' clears it. The default is the --gateway if you gave one, or a directly connected eBGP
+    /// peer. If there is no router, the node's routes decide
     #[arg(
         long = "router",
         alias = "routers",
