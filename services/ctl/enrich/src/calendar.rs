@@ -8,11 +8,12 @@ use jiff::tz::{Offset, TimeZone};
 
 use super::stamp::{Civil, Day, Period, Stamp, Zone};
 
-/// The maximum time by which a log's clock may be ahead of this machine's clock. It is less than
-/// the difference between any two time zones, so a wrong zone is still detected.
+/// The maximum time by which a log's clock may be ahead of this machine's clock. A timestamp
+/// further in the future suggests that the log was read in the wrong time zone. The limit is
+/// smaller than the difference between any two zones, so it cannot hide that mistake.
 pub const AHEAD_MS: u64 = 10 * 60 * 1_000;
-/// The maximum number of distinct warnings about a log. A limit is needed because some warnings
-/// quote the log, so their variety is unbounded.
+/// The maximum number of distinct warnings about a log. Some warnings quote text from the log, so
+/// without a limit there could be any number of them.
 const DOUBTS_MAX: usize = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -37,14 +38,14 @@ pub enum Doubt {
     /// A field named with `--address-field` is missing from the line. Contains the field's index in
     /// that option.
     MissingField(usize),
-    /// The value of this key was assumed to give the start or duration of a session, which extended
-    /// the event's period backwards.
+    /// We assumed that this key gives the start or the duration of a connection. The event's period
+    /// was therefore extended back to the connection's start.
     SessionKey(String),
-    /// This key looks like a session's start time, but was ignored because the log's format is not
-    /// recognized.
+    /// This key looks like a connection's start time. We ignored it, because we do not recognize
+    /// the log's format.
     UnusedStart(String),
-    /// This key looks like a session's duration, but was ignored because the log's format is not
-    /// recognized.
+    /// This key looks like a connection's duration. We ignored it, because we do not recognize the
+    /// log's format.
     UnusedDuration(String),
 }
 
@@ -62,8 +63,8 @@ pub struct Calendar {
     pub date: Option<Date>,
     pub date_order: Option<DateOrder>,
     pub duration_unit_ns: Option<u64>,
-    /// The most recent timestamp that was completed using `year` or `date`. It is used to detect
-    /// when the log moves on to the next day or year.
+    /// The last timestamp whose missing year or date we filled in from `--year` or `--date`.
+    /// Comparing the next timestamp with it shows when the log moves on to the next day or year.
     pub previous: Option<DateTime>,
     /// The distinct warnings about the log, in the order in which they first occurred.
     pub doubts: Vec<Doubt>,

@@ -1,5 +1,8 @@
-//! Determines which lookups are needed to find the masqueraded pods behind the node addresses in a
-//! batch of log records. Keeps the results until the batch has been written.
+//! Finds the pods behind the node addresses in a log. A node masquerades its pods' outgoing
+//! traffic, so a log outside the cluster shows only the node's address.
+//!
+//! This module determines which lookups a batch of log records needs, and keeps the results until
+//! the batch has been written.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -15,19 +18,20 @@ use super::parser::{Mention, Record, content};
 use super::stamp::Period;
 use berthctl_common::options::peer::Peer;
 
-/// The pods that may have made the connections that one batch of log records attributes to node
-/// addresses or egress addresses.
+/// For one batch of log records, the pods that may have made the connections from shared addresses.
+/// A shared address is a node's address, or an egress address that several pods use for outgoing
+/// traffic.
 #[derive(Default)]
 pub struct Callers {
-    /// The logged uses of such addresses that must be looked up on the servers. They are sorted, so
-    /// that each request covers few nodes and a short period.
+    /// The logged connections from shared addresses, which must be looked up on the servers. They
+    /// are sorted by address and time, so that each request covers few nodes and a short period.
     pub sightings: Vec<v1::Sighting>,
-    /// Maps an address in the log to its index in `sightings`. The key is the record's line number
-    /// and the address's index within the record.
+    /// Maps each occurrence of an address in the log to its index in `sightings`. The key is the
+    /// record's line number and the address's index within the record.
     places: HashMap<(u64, usize), usize>,
     answers: Vec<Answer>,
-    /// The candidate pods, keyed by address and start time. They are shared, because many lines
-    /// refer to the same pods.
+    /// The candidate pods, keyed by their address and the time at which they got it. They are
+    /// reference-counted, because many lines refer to the same pods.
     holders: HashMap<(String, u64), Rc<Holder>>,
 }
 
@@ -48,8 +52,9 @@ struct Sighting {
     period: Period,
     is_start: bool,
     other_end: OtherEnd,
-    /// The source port, set only for an egress claim's address. For other addresses, the port does
-    /// not help to identify the pod, and would make every line need its own lookup.
+    /// The connection's source port. It is set only if the source is an egress claim's address,
+    /// where the port helps to identify the pod. For a node's address it does not help, and would
+    /// make every line need its own lookup.
     source_port: Option<u16>,
 }
 
@@ -126,8 +131,9 @@ impl Callers {
         });
     }
 
-    /// Replaces the node among an address's `candidates` with the pods that may have used the
-    /// node's address. Returns the number of further candidates that the servers did not list.
+    /// If the address at index `place` in `record` is a node's address, replaces the node in
+    /// `candidates` with the pods that may have made the connection. Returns the number of further
+    /// pods, which the servers counted but did not list.
     pub fn resolve<'a>(
         &'a self,
         record: &Record,
@@ -141,8 +147,8 @@ impl Callers {
         let Some(answer) = answer.filter(|answer| answer.count > 0) else {
             return 0;
         };
-        // Keep only pods. This drops the node, and also any reservation, which merely stops pods
-        // from getting the node's address.
+        // Keep only pods. This drops the node itself. It also drops any reservation of the node's
+        // address, because a reservation never sends traffic.
         candidates.retain(|candidate| candidate.holder.is_pod());
         candidates.extend(answer.candidates.iter().map(|caller| Candidate {
             holder: &caller.holder,
@@ -170,8 +176,8 @@ fn sighting(
         address: mention.address,
         period: mention.start.map_or(period, |start| start.period),
         is_start: mention.start.is_some_and(|start| start.is_handshake),
-        // An egress claim's address is always the client, so look it up even if the line makes it
-        // look like the server.
+        // An egress claim's address is only used for outgoing connections. So look it up even if
+        // the log line makes it look like the server side.
         other_end: other_end.or_else(|| is_egress.then(OtherEnd::default))?,
         source_port: is_egress
             .then(|| own_port(event, &columns, mention.address))

@@ -1,5 +1,7 @@
-//! Extracts the destination of the connection that a log event describes. The servers compare it
-//! with the recorded flows to determine which pod behind a node's address made the connection.
+//! Extracts the destination of the connection that a log event describes.
+//!
+//! Several masqueraded pods share their node's address. The servers compare the destination with
+//! the node's recorded connections to find out which pod made this one.
 
 use std::net::IpAddr;
 
@@ -34,8 +36,10 @@ struct End {
 }
 
 /// Returns the destination that the address `own` connected to in this log event. The user's
-/// `--peer` option takes precedence over the event's content. Returns `None` if `own` is the server
-/// side, since it then does not represent a masqueraded pod.
+/// `--peer` option takes precedence over the event's content.
+///
+/// Returns `None` if `own` is the server side of the connection. Only outgoing connections are
+/// masqueraded, so the address then does not stand for a pod.
 pub fn other_end(event: &[u8], columns: &[Field], own: IpAddr, peer: Peer) -> Option<OtherEnd> {
     let keyed = by_keys(event, columns, own);
     let destination = keyed[1];
@@ -43,14 +47,15 @@ pub fn other_end(event: &[u8], columns: &[Field], own: IpAddr, peer: Peer) -> Op
     if peer == Peer::default() {
         return guessed;
     }
-    // Treat `own` as the client if it is the first address in the event, not counting the peer. A
-    // server's log names its client first, and the client's port may look like a server port, as
-    // with NFS.
+    // Treat `own` as the client if it is the first address in the event, not counting the `--peer`
+    // address. A server's log names the client first. The port alone could mislead us, because some
+    // clients use a low port, as NFS clients do.
     let mut hosts = addresses::hosts(event, 2).into_iter();
     let is_client = destination.address != Some(own)
         && hosts.find(|host| Some(*host) != peer.address) == Some(own);
-    // Fill in a missing part of `--peer` only from an explicit destination key. Other addresses and
-    // ports in the event may belong to a backend.
+    // If `--peer` gives only an address or only a port, take the other part from the event. Use
+    // only an explicit destination key such as `dport=` for that. Other addresses and ports in the
+    // event may belong to a proxy's backend.
     let is_same_end = destination.address != Some(own)
         && agree(peer.address, destination.address)
         && agree(peer.port, destination.port);
@@ -155,16 +160,17 @@ fn by_keys(event: &[u8], columns: &[Field], own: IpAddr) -> Vec<End> {
     ends
 }
 
-/// Returns the address that directly precedes a plain `port` key, and to which that port therefore
-/// belongs. For example, sshd logs `from 10.0.3.7 port 40000`.
+/// Returns the address that comes directly before a plain `port` key, because the port belongs to
+/// that address. For example, sshd logs `from 10.0.3.7 port 40000`.
 fn host_before(event: &[u8], value: &[u8]) -> Option<IpAddr> {
     let before = event.get(..place(event, value).start)?;
     let mut words = before.rsplit(|byte| b" \t,;|=\"\\".contains(byte));
     address(words.find(|word| !matches!(*word, b"" | b":" | b"port" | b"port:"))?)
 }
 
-/// Extracts a connection's endpoints by their position in the event. Recognizes a port that is
-/// attached to an address, and two addresses and two ports in adjacent fields, as in flow logs.
+/// Extracts a connection's endpoints by their position in the event. It recognizes two patterns:
+/// - an address with an attached port, such as `10.0.3.7:80`
+/// - two addresses and two ports in four adjacent fields, as in flow logs
 fn by_place(event: &[u8]) -> Vec<End> {
     let words = event.split(|byte| !byte.is_ascii_alphanumeric() && !b".:/(#[]".contains(byte));
     let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
@@ -176,8 +182,8 @@ fn by_place(event: &[u8]) -> Vec<End> {
     ends
 }
 
-/// Extracts the source and destination from a Palo Alto firewall log row. These rows have no
-/// header, so the cells are located relative to the log type in the fourth cell.
+/// Extracts the source and destination from a row of a Palo Alto firewall log. These logs have no
+/// header row. So we find the cell with the log type, such as "TRAFFIC", and count from there.
 fn of_palo_alto(event: &[u8]) -> Vec<End> {
     let cells = event.split(|byte| *byte == b',');
     let cells = Vec::from_iter(cells.skip_while(|cell| !matches!(*cell, b"TRAFFIC" | b"THREAT")));

@@ -58,8 +58,9 @@ pub fn role(name: &[u8]) -> Option<Role> {
     })
 }
 
-/// Returns a record's time from the fields that the user named with `--time-field`. They are either
-/// a start and an end, or the parts of a single timestamp.
+/// Returns a record's time from the fields that the user named with `--time-field`. Those fields
+/// hold either a start and an end, or the parts of a single timestamp, such as a date and a time of
+/// day.
 pub fn selected(fields: &[Field], wanted: &[String], calendar: &mut Calendar) -> Option<Period> {
     let values = wanted.iter().map(|name| fields::select(fields, name));
     let values: Vec<&[u8]> = values.collect::<Option<_>>()?;
@@ -75,8 +76,9 @@ pub fn selected(fields: &[Field], wanted: &[String], calendar: &mut Calendar) ->
 pub fn of_fields(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> Option<Period> {
     let known = Known::of(fields);
     let start = known.field(Role::Start);
-    // Use the start and end fields only in a flow record, because in other logs they may be the
-    // parameters of a query. Suricata nests them under "flow".
+    // Use the "start" and "end" fields only if the record describes a network flow. In other logs
+    // they may be the parameters of a query. Suricata's flow records have these fields inside an
+    // object named "flow".
     let is_flow = known.field(Role::FlowAddress).is_some()
         || known.0.iter().all(|(role, _)| *role >= Role::Start)
         || start
@@ -163,16 +165,19 @@ fn between(start: &[u8], end: &[u8], calendar: &mut Calendar) -> Option<Period> 
     Some(calendar.period(start)?.hull(calendar.period(end)?))
 }
 
-/// Returns the capture window of a cloud flow log record, which is recognized by its ENI ID. The
-/// window is more accurate than the timestamp of the envelope in which the record was delivered.
+/// If `record` comes from a cloud's flow log, returns the time window in which the flow was
+/// captured. We recognize such a record by its ENI ID. The window is more accurate than the
+/// record's outer timestamp, which is the time of delivery.
 fn flow_of_eni(record: &[u8]) -> Option<Period> {
     let has_eni = record.windows(4).any(|word| matches!(word, b"eni-"));
     has_eni.then(|| flow(record))?
 }
 
-/// Returns the period between the last two consecutive Unix timestamps in the record that are close
-/// together. The last pair is used because a byte count, which comes earlier, can look like a
-/// timestamp.
+/// Finds the capture window in a flow log record. The window is a pair of consecutive Unix
+/// timestamps that are at most `FLOW_MS_MAX` apart.
+///
+/// If there are several such pairs, we take the last. A byte count can look like a timestamp, and
+/// it comes earlier in the record.
 fn flow(record: &[u8]) -> Option<Period> {
     let seconds: Vec<Period> = tokens(record)
         .filter(|token| token.len() == 10)

@@ -79,8 +79,9 @@ impl Splitter<'_> {
         outer.period
     }
 
-    /// Builds the `Part` for the whole event at `bytes`. If the event describes a session with a
-    /// start or duration, the period covers that session, unless the user has chosen the time with
+    /// Builds the `Part` that covers the whole event at `bytes`. Its period is normally `logged`,
+    /// the event's timestamp. If the event also gives a connection's start or duration, the period
+    /// covers that whole connection. We skip this extension if the user chose the time with
     /// `--time-field`.
     fn part(
         &mut self,
@@ -100,8 +101,9 @@ impl Splitter<'_> {
         }
     }
 
-    /// Adds the sections of a JSON object, and the items of its arrays. Everything outside the
-    /// arrays is attributed to the event `outer`, as is any item without a time of its own.
+    /// Adds a JSON object's text to `parts`, and then recurses into the items of its arrays
+    /// `lists`. The text outside the arrays belongs to the event `outer`. So does any item that has
+    /// no time of its own.
     fn add_object(&mut self, object: &[u8], lists: &[&[u8]], outer: &Part, depth: usize) {
         let inherited = |bytes| Part {
             bytes,
@@ -135,9 +137,10 @@ impl Splitter<'_> {
         }
     }
 
-    /// Returns the time of an array item if the item is an event of its own. Only a field with a
-    /// typical timestamp name counts, because other dates, such as a certificate's, are unrelated
-    /// to when the addresses were used.
+    /// Returns the time of a JSON array item, or `None` if the item is not an event of its own.
+    ///
+    /// Only a field with a typical timestamp name counts. Other dates, such as a certificate's
+    /// expiry, say nothing about when the addresses were used.
     fn time_of(&mut self, item: &[u8], members: &[Field]) -> Option<Period> {
         if !self.time_fields.is_empty() {
             let leaves = self

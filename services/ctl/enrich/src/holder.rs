@@ -6,8 +6,10 @@ use berth_proto::v1;
 use super::stamp::Period;
 
 /// The names of the details that are stored for the holder of an address. They match the JSON field
-/// names of `v1::Holding`. Only the last one is free text, so only it can contain the tab
-/// separator.
+/// names of `v1::Holding`.
+///
+/// The values are stored joined by tabs. That is safe, because only the last one, "owner", is free
+/// text that can contain a tab.
 pub const FACTS: [&str; 9] = [
     "kind",
     "cluster",

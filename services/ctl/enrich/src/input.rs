@@ -27,12 +27,14 @@ const BATCH_BYTES_MAX: usize = 15 << 20;
 /// it as one item.
 const BATCH_ITEMS_MAX: usize = 240_000;
 /// The base time for which a batch waits for more records. Each record in the batch extends the
-/// wait by `WAIT_PER_RECORD`. So a slow live log is printed almost immediately, while a fast one
-/// fills whole batches.
+/// wait by `WAIT_PER_RECORD`.
+///
+/// So the lines of a slow live log are printed almost immediately, while a fast log fills whole
+/// batches.
 const WAIT: Duration = Duration::from_millis(50);
 /// The additional time for which a batch waits for more input, per record that it already contains.
 const WAIT_PER_RECORD: Duration = Duration::from_micros(200);
-/// The longest pause in the input after which a batch is processed, however many records it
+/// If no input arrives for this long, the batch is processed, no matter how many records it
 /// contains.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 

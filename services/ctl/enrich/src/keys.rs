@@ -23,15 +23,17 @@ pub enum Key {
     /// The `event` object of the Elastic Common Schema, in which durations are given in
     /// nanoseconds.
     Event,
-    /// Zeek's key for the source address. It also identifies the log as Zeek's, whose timestamp is
-    /// the start of the connection.
+    /// Zeek's key for the source address (`id.orig_h`). It also tells us that this is a Zeek log,
+    /// in which the timestamp is the start of the connection.
     Originator,
     /// A key that is typical of firewall logs, such as `action`.
     Firewall,
 }
 
-/// Calls `found` for each recognized key in `columns` and `text`, in order. For a key found in
-/// `text`, the end of the value is not determined, so the value extends to the end of the text.
+/// Calls `found` for each recognized key in `columns` and `text`, in order.
+///
+/// For a key in `text`, we do not know where its value ends. So `found` gets everything from the
+/// start of the value to the end of `text`.
 pub fn scan<'a>(text: &'a [u8], columns: &[Field<'a>], mut found: impl FnMut(Key, Field<'a>)) {
     for column in columns {
         if let Some(key) = key(column.name) {

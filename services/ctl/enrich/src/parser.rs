@@ -23,11 +23,11 @@ use lines::{line_length, row_length, without_line_end};
 /// The maximum size of a log record. A longer record is copied to the output without being parsed,
 /// which keeps memory use bounded.
 pub const RECORD_BYTES_MAX: usize = 1 << 20;
-/// The number of lines at the start of a log in which a table can be detected. Detection also stops
-/// at the first line that contains an address.
+/// We look for the start of a table only in this many lines at the beginning of a log. We also stop
+/// looking after the first line that contains an address.
 const TITLE_LINES_MAX: u64 = 20;
-/// The maximum number of a record's addresses that each new address is compared with to remove
-/// duplicates. The limit avoids quadratic running time.
+/// To remove duplicates, each address in a record is compared with the earlier ones, but only with
+/// the first this many. The limit avoids quadratic running time.
 const COMPARED_MENTIONS_MAX: usize = 256;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
@@ -92,9 +92,9 @@ pub struct Record {
     pub length: usize,
     pub insert_at: usize,
     pub period: Option<Period>,
-    /// The record's timestamp if it lies in the future, in which case `period` is `None`. Such a
-    /// time was probably read in the wrong time zone, so naming the address's current holder would
-    /// only be a guess.
+    /// The record's timestamp, set only if it lies in the future. `period` is then `None`, and the
+    /// record gets no names. Such a time was probably read in the wrong time zone, so any name
+    /// would only be a guess.
     pub future_ms: Option<u64>,
     pub mentions: Vec<Mention>,
     /// The table that this record is a row of, if any.
@@ -318,8 +318,9 @@ impl Parser {
             Kind::Row { .. } => splitter.add_line(text, fields, logged),
             _ => splitter.add_line(text, &[], logged),
         };
-        // Check the logged time rather than the session's period. Subtracting a session's duration
-        // could move a time in the wrong zone into the past and hide the error.
+        // A time in the future suggests the wrong time zone. Test the logged time for that, not the
+        // start of the connection. The start is earlier, so it could lie in the past and hide the
+        // mistake.
         record.future_ms = logged
             .map(|logged| logged.from_ms)
             .filter(|from_ms| *from_ms > latest_ms);
@@ -332,8 +333,8 @@ impl Parser {
     }
 }
 
-/// Returns true if the line looks like JSON. This includes a single line of a pretty-printed
-/// document, which must not be treated as text because appending names would corrupt it.
+/// Returns true if the line looks like JSON, or like one line of a pretty-printed JSON document. We
+/// must not treat such a line as text, because appending names to it would corrupt the document.
 fn looks_like_json(text: &[u8]) -> bool {
     match text.trim_ascii() {
         [b'{', rest @ ..] => matches!(rest.trim_ascii_start(), [] | [b'"', ..]),

@@ -1,6 +1,7 @@
-//! Queries the servers for who held the addresses that are missing from the cache. The queries are
-//! batched, because a server reads each block of its history once per query, which makes large
-//! queries much cheaper per address.
+//! Asks the servers who held the addresses that are missing from the cache.
+//!
+//! Each query covers many addresses. A server reads each block of its history once per query, so
+//! large queries are much cheaper per address.
 
 use std::cell::RefCell;
 use std::net::Ipv4Addr;
@@ -38,8 +39,10 @@ pub struct Servers<'a> {
 }
 
 impl Servers<'_> {
-    /// Loads all gaps in the servers' history into the cache before the first lookup. A cached
-    /// result may cover a time in which there is a gap, and no later query would report that gap.
+    /// Loads all gaps in the servers' history into the cache. Call this before the first lookup.
+    ///
+    /// A lookup only reports the gaps in the period that it asks about. But its cached result also
+    /// answers later lines from other times, and we would miss the gaps at those times.
     pub async fn read_gaps(&self, cache: &mut Cache) -> Result<(), Error> {
         let request = v1::ListHoldingsRequest {
             address: Ipv4Addr::LOCALHOST.to_string(),
@@ -57,7 +60,7 @@ impl Servers<'_> {
     }
 
     /// Looks up all `questions` and stores the results in `cache`. Two queries run concurrently, so
-    /// that the server works on one while this process handles the other's page.
+    /// that the server can work on one query while we process the response to the other.
     pub async fn ask(&self, mut questions: Vec<Question>, cache: &mut Cache) -> Result<(), Error> {
         let listings = RefCell::new(questions.chunks_mut(ADDRESSES_PER_LISTING));
         let next = || listings.borrow_mut().next();

@@ -22,8 +22,10 @@ pub(super) fn line_length(bytes: &[u8], cannot_wait: bool) -> Option<usize> {
 }
 
 /// Returns the length of the first table row in `bytes`. A row spans several lines if a quoted cell
-/// contains newlines. If the quote turns out to be a stray one, only the first line is used, so
-/// that the following rows are still parsed.
+/// contains newlines.
+///
+/// If an opening quote is never closed properly, we take only the first line as the row, so that
+/// the following rows are still parsed.
 pub(super) fn row_length(table: &Table, bytes: &[u8], cannot_wait: bool) -> Option<usize> {
     let first = line_length(bytes, cannot_wait)?;
     if !table.dialect.is_csv || !bytes[..first].contains(&b'"') {
