@@ -1,10 +1,10 @@
 //! Announces this replica to the leader. At startup, each replica sends its member ID, its
-//! endpoints and its data directory's UUID. The leader thus learns of a changed endpoint and
-//! detects a replaced data directory. Its reply lists the members.
+//! endpoints and its data directory's UUID. This tells the leader if an endpoint has changed or the
+//! data directory was replaced. The leader replies with the list of members.
 //!
-//! A replica announces itself again after another one rejects it, because it may have been removed
-//! while it was cut off. It also does so after rejecting another replica, which may be a new
-//! leader.
+//! A replica announces itself again in two cases:
+//! - Another replica rejects it. It may have been removed from the cluster while it was cut off.
+//! - It rejects another replica. That one may be a new leader which it does not know yet.
 
 use super::{Dialer, LeaderList, LocalMember, Membership, Registry, join};
 use berth_domain::id::Endpoint;
@@ -36,8 +36,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// membership. One of the replicas may simply need time to catch up.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
-/// How often a learner checks with the leader that it is still a member. A learner never starts an
-/// election, so no other replica would reject it if it had missed its own removal.
+/// How often a learner asks the leader whether it is still a member. A voter that missed its own
+/// removal finds out when it starts an election and is rejected. A learner never starts an
+/// election, so it has to ask.
 const LEARNER_ASKS_EVERY: Duration = Duration::from_secs(20);
 
 /// How often a replica logs that it is still waiting for a leader. A replica that has data never

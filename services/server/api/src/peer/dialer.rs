@@ -10,8 +10,8 @@ use tonic::transport::{self, Channel, Uri};
 
 /// How long to wait for the TCP connection to another replica.
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout for connecting including the TLS handshake, which tonic does not limit. It is needed
-/// because a replica that is still joining has bound its port but does not respond.
+/// The timeout for connecting, including the TLS handshake. tonic does not limit the handshake, and
+/// it can hang: a replica that is still joining has bound its port but does not respond yet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Connects to other replicas. The default value connects without TLS, and without a hosts file.

@@ -20,8 +20,8 @@ pub struct PeerHistories {
     links: Links,
     /// The member that provided the last events. It is tried first next time.
     preferred: Option<MemberId>,
-    /// The stream of the previous fetch. It is kept open for the next one, because its sender has
-    /// already read ahead.
+    /// The download stream of the previous fetch. It is kept open for the next fetch, because the
+    /// other replica has already read further events for it.
     transfer: Option<Transfer>,
     /// The tokio runtime that drives the connection of the open `transfer`.
     runtime: Option<Runtime>,
@@ -46,8 +46,8 @@ struct NobodyHasThem {
     reason: String,
 }
 
-/// The number of event groups after which a fetch returns. They take about 1 MiB, which fits into
-/// the stream's flow-control window while the previous batch is decoded.
+/// A fetch returns once it has this many event groups. They take about 1 MiB, which fits into the
+/// stream's flow-control window. So the next batch can arrive while this one is being decoded.
 const GROUPS_MAX: usize = 2_000;
 /// How long to wait for the next message of a history download. A replica that takes longer either
 /// lacks the events or is overloaded.
@@ -168,8 +168,9 @@ impl PeerHistories {
     }
 }
 
-/// Returns true if `part` starts after the `expected` revision only because a recovery skipped the
-/// revisions in between. The first event group after such a jump records which revision it follows.
+/// Checks whether a gap in the downloaded revisions is legitimate. Returns true if `part` starts
+/// after the `expected` revision because a recovery skipped the revisions in between. The first
+/// event group after such a gap records which revision it follows.
 fn skips(part: &HistoryPart, expected: u64) -> Result<bool, Failure> {
     let Some(first) = part.groups.first() else {
         return Ok(false);

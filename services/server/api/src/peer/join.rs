@@ -49,8 +49,8 @@ const HINTS_MAX: usize = 3;
 /// committed.
 pub(super) const ANSWER: Duration = Duration::from_secs(15);
 
-/// How long to wait for another server to report its cluster ID. It may be starting too, and
-/// servers that restart together must not wait long for each other.
+/// How long to wait for another server to report its cluster ID. The wait is short because that
+/// server may be starting too, and servers that restart together must not hold each other up.
 const IDENTIFY_WITHIN: Duration = Duration::from_millis(500);
 
 /// One replica's response to a join request: success, a redirect to the leader, or a reason to
@@ -61,8 +61,8 @@ enum Answer {
     Later(String),
 }
 
-/// Sends a join request repeatedly, until it is accepted, permanently rejected, or `PATIENCE` has
-/// passed. A request without a cluster ID only asks for that ID.
+/// Sends a join request repeatedly. Stops when the request is accepted or permanently rejected, or
+/// after `PATIENCE`. A request without a cluster ID only asks for that ID.
 pub async fn ask(
     endpoints: &[Endpoint],
     dialer: &Dialer,

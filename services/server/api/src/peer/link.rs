@@ -55,9 +55,9 @@ impl Error {
     }
 }
 
-/// Returns the message of a failed call, or a description of the certificate problem that caused
-/// it. With TLS 1.3, a rejected client certificate only shows up on the first request, not in the
-/// handshake.
+/// Returns the message of a failed call. If a certificate problem caused the failure, describes
+/// that problem instead. Such problems can show up here because TLS 1.3 reports a rejected client
+/// certificate on the first request, not in the handshake.
 fn said(status: &Status) -> String {
     let source = std::error::Error::source(status);
     let distrust = source.and_then(|source| berth_client::distrust(source, None));

@@ -12,8 +12,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-/// The number of message batches that can be queued for one link. Raft retransmits dropped
-/// messages, so about a quarter of a second's worth is plenty.
+/// The number of message batches that can be queued for one link. This covers about a quarter of a
+/// second. A longer queue is unnecessary, because raft retransmits dropped messages.
 pub(super) const QUEUE_BATCHES_MAX: usize = 256;
 
 /// The outgoing connections to all other replicas. Clones share the same connections.

@@ -39,17 +39,19 @@ pub struct Membership {
     registry: Arc<Registry>,
     cluster_id: ClusterId,
     vitals_table: VitalsTable,
-    /// Maps each learner to the member that it asked to replace when it joined. A leader that did
-    /// not receive that request looks for a voter of the same name instead.
+    /// Maps each learner to the member that it will replace, as named in its join request. If a
+    /// different leader received that request, this one looks for a voter with the learner's name
+    /// instead.
     replaces: Mutex<BTreeMap<u64, u64>>,
-    /// Held during each membership change, so that only one runs at a time. Between its
-    /// registration and its addition to raft, a new member would otherwise look like a removed one.
+    /// Held during each membership change, so that only one runs at a time. A new member is first
+    /// registered in the ledger and then added to raft. A concurrent change could otherwise see it
+    /// between these steps, and take it for a removed member.
     changing: tokio::sync::Mutex<()>,
     /// Held during an administrator's membership change. `under_way` describes that change.
     turn: tokio::sync::Mutex<()>,
     under_way: Mutex<UnderWay>,
-    /// This replica's ledger revision at the previous periodic check. A learner whose history does
-    /// not reach this revision has not caught up.
+    /// This replica's ledger revision at the previous periodic check for promotions. A learner has
+    /// only caught up once its history reaches this revision.
     seen: AtomicU64,
 }
 
@@ -140,8 +142,9 @@ impl Membership {
         }
     }
 
-    /// Removes any learner with this name, because it has lost its data and is joining again under
-    /// a new ID. A promotion would never remove it, since that only replaces voters.
+    /// Removes any existing learner with this name. Its server has lost its data, and is now
+    /// joining again under a new ID. Promoting the new member would not remove the old one, because
+    /// a promotion only replaces voters.
     async fn remove_former_learners(
         &self,
         name: &str,
@@ -161,8 +164,10 @@ impl Membership {
     }
 
     /// Checks that a member which has run before is still part of the raft cluster, and rejects it
-    /// permanently if it was removed. The check uses a quorum read, because a deposed leader may
-    /// not know about a newer member.
+    /// permanently if it was removed.
+    ///
+    /// The members are read with a quorum. A replica that has just lost its leadership might not
+    /// know a newer member, and would wrongly reject it.
     async fn check_part(&self, id: MemberId) -> Result<MemberList, Answer> {
         let roll = self.roll().await?;
         match takes_part(&roll.status.membership, id.0) {
@@ -255,8 +260,9 @@ impl Membership {
         }
     }
 
-    /// Builds the reply for an existing member whose own ledger may be behind. It lists all members
-    /// with their data directory UUIDs, so that this member can accept their streams.
+    /// Builds the reply for an existing member, whose own ledger may be behind. The reply lists all
+    /// members with their data directory UUIDs. The receiver needs these to accept streams from
+    /// members that it does not know yet.
     fn told(&self, roll: &MemberList) -> JoinResponse {
         let members = roll.rows.iter().map(|row| PeerMember {
             id: row.id.0,

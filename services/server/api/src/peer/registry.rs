@@ -1,6 +1,7 @@
-//! Tracks each member's name, endpoint and data directory UUID. These come from the ledger, or from
-//! the cluster's initial member list until the members are registered. A replica that is behind
-//! also uses the leader's list, for members that its own ledger lacks.
+//! Tracks each member's name, endpoint and data directory UUID. These come from three sources:
+//! - The ledger, for registered members.
+//! - The cluster's initial member list, for members that are not registered yet.
+//! - The leader's member list, for members that this replica's ledger lacks because it is behind.
 
 mod leader_list;
 mod saved;
@@ -34,8 +35,9 @@ struct Known {
     /// The members according to the leader. They are used until this replica's ledger has caught up
     /// with that list.
     told: LeaderList,
-    /// The members from the initial member list that are not registered yet. Each has the data
-    /// directory UUID that it first connected with, and must keep using that one.
+    /// The members from the initial member list that are not registered yet. For each, we record
+    /// the data directory UUID of its first connection, and reject later connections with a
+    /// different one.
     listed: BTreeMap<MemberId, (Address, Option<[u8; 16]>)>,
 }
 
@@ -87,9 +89,12 @@ impl Registry {
         self.told.notify_one();
     }
 
-    /// Drops the initial members that raft no longer has, and whose name now belongs to a
-    /// registered member. The ledger cannot remove a member that never registered, so this replica
-    /// would otherwise keep connecting to it at its successor's endpoint.
+    /// Forgets initial members that were replaced before they ever registered. Such a member is no
+    /// longer in raft, and its name now belongs to a registered member.
+    ///
+    /// Members are normally forgotten when the ledger removes them, but these were never in the
+    /// ledger. This replica would keep trying to reach them at the endpoint that their successor
+    /// now uses.
     pub(crate) fn forget_replaced(&self, takes_part: impl Fn(MemberId) -> bool) {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         let Known {

@@ -36,13 +36,13 @@ pub(super) struct UnderWay {
     request_id: Option<RequestId>,
 }
 
-/// The locks that an administrator's membership change holds. They block other administrators'
-/// changes, as well as joins and automatic promotions.
+/// The two locks that an administrator's membership change holds. One blocks other administrators'
+/// changes. The other blocks joins and automatic promotions.
 type Turn<'a> = (MutexGuard<'a, ()>, MutexGuard<'a, ()>);
 
-/// How long an administrator's change waits for a running join or automatic promotion. Those need a
-/// single commit, which takes milliseconds with a quorum, and fails when the leadership is lost
-/// without one.
+/// How long an administrator's change waits for a running join or automatic promotion. Those need
+/// only one commit. With a quorum, that takes milliseconds. Without a quorum, it fails as soon as
+/// the leader steps down.
 const HOUSEKEEPING_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The cluster's members at one ledger revision.
@@ -110,8 +110,8 @@ impl Membership {
         let voters = &membership.voters;
         let done = voters.contains(&row.id.0) && old.is_none_or(|old| !takes_part(membership, old));
         if !done {
-            // Only check the history of a learner. A member that is already a voter may be the
-            // leader, which receives no report about its own history.
+            // Check the history only if the member is a learner. A voter may be this leader itself,
+            // which gets no reports about its own history and so would fail the check.
             if !voters.contains(&row.id.0) && !self.has_history(row.id) {
                 return Err(Failure::Membership {
                     reason: format!(
@@ -119,8 +119,9 @@ impl Membership {
                     ),
                 });
             }
-            // Promote and remove in two steps if the replaced member is the only voter. It must
-            // transfer the leadership before it leaves, so its successor has to be a voter first.
+            // Promote and remove in two separate steps if the replaced member is the only voter.
+            // That member is the leader, and must transfer the leadership before it leaves. So its
+            // successor has to become a voter first.
             let is_in_one_step = !voters.contains(&row.id.0) && voters != old.as_slice();
             if !voters.contains(&row.id.0) {
                 let replaces = old.filter(|_| is_in_one_step);
@@ -150,8 +151,8 @@ impl Membership {
             client_endpoint: row.client_endpoint.clone(),
             peer_endpoint: row.peer_endpoint.clone(),
             store: row.store,
-            // Only set the vote explicitly if that changes something, because the cluster version
-            // may not support this field yet.
+            // Only use `Vote::Given` if the member had asked to stay a learner. Otherwise it would
+            // change nothing, and the current cluster version may not support it yet.
             vote: match row.stays_learner {
                 true => Vote::Given,
                 false => Vote::AsKnown,
@@ -219,9 +220,11 @@ impl Membership {
             .await
     }
 
-    /// Takes the locks for an administrator's membership change. A second, concurrent change is
-    /// refused, so that no decision is based on a membership that is about to change. A retry of
-    /// the running change, for example after a lost connection, waits for it instead.
+    /// Takes the locks for an administrator's membership change.
+    ///
+    /// If another such change is running, this one is refused, because it would be based on a
+    /// membership that is about to change. The exception is a retry of the running change, for
+    /// example after a lost connection, which waits for it.
     async fn begin(&self, what: String, audit: &Audit) -> Result<Turn<'_>, Failure> {
         let asked = match self.turn.try_lock() {
             Ok(turn) => turn,

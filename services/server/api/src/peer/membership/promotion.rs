@@ -90,10 +90,12 @@ impl Membership {
         additional > 0 && !may_grow
     }
 
-    /// Returns true if the learner has fetched the complete history. A voter without it could not
-    /// answer history queries, and the history would be lost if the other members failed. It is
-    /// compared with the leader's revision at the previous check, because newer events are still in
-    /// transit.
+    /// Returns true if the learner has fetched the complete history. Only then may it become a
+    /// voter. Otherwise it could not answer history queries, and the history would be lost if the
+    /// other members failed.
+    ///
+    /// The learner's history only has to reach the leader's revision at the previous periodic
+    /// check, because newer events may still be in transit.
     pub(super) fn has_history(&self, learner: MemberId) -> bool {
         let at_least = Revision(self.seen.load(Ordering::Acquire));
         is_whole(self.vitals_table.of(learner), at_least)
@@ -132,8 +134,8 @@ impl Membership {
             .iter()
             .filter(|address| !takes_part(membership, address.member.0))
         {
-            // Only remove a member if another one with the same name is in raft. That spares a new
-            // member which is registered but not a learner yet.
+            // Only remove a member if raft has another member with the same name. This avoids
+            // removing a new member that is registered in the ledger but not yet added to raft.
             let replaced = addresses
                 .iter()
                 .any(|other| other.name == gone.name && takes_part(membership, other.member.0));

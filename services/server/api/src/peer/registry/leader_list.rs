@@ -1,5 +1,7 @@
-//! The member list that the leader sends to a replica which is behind. Without it, a replica whose
-//! ledger does not contain the leader would reject the leader's stream, and so never catch up.
+//! The member list that the leader sends to a replica which is behind.
+//!
+//! The leader may have joined so recently that this replica's ledger does not contain it. Without
+//! the list, the replica would reject the leader's stream, and so could never catch up.
 
 use crate::peer::Address;
 use berth_domain::id::{Endpoint, MemberId, Revision};

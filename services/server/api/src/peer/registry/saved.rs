@@ -1,6 +1,8 @@
-//! Saves the known members to a file for the next start. At startup, a replica only applies the log
-//! entries that are known to be committed, which may not include any member. With this file, it
-//! does not need the initial member list again.
+//! Saves the known members to a file, so that the next start does not need the initial member list
+//! again.
+//!
+//! The ledger alone is not enough for that. At startup, a replica only applies the log entries that
+//! it knows to be committed, and these may not register any member.
 
 use super::{LeaderList, Registry};
 use crate::peer::Address;
