@@ -1,7 +1,9 @@
-//! The agent's part in moving a static address whose old pod may still be running. The agent blocks
-//! sandboxes on its own node when the servers order it, and probes nodes that the leader cannot
-//! reach. For the fencing mode `overlay`, it also confirms that it drops the packets of old pods on
-//! those nodes.
+//! Helps to move a static address to a new pod while its old pod may still be running. The old pod
+//! must first be fenced, which means cut off from the network. The agent does three things:
+//! - It blocks sandboxes on its own node when the servers order it.
+//! - It probes nodes that the servers' leader cannot reach.
+//! - In the fencing mode `overlay`, it confirms that it drops the packets of old pods on those
+//!   unreachable nodes.
 
 mod block;
 
@@ -22,7 +24,8 @@ use crate::mutex::Mutex;
 use crate::pods::Pods;
 use crate::session::Session;
 
-/// How often to probe unreachable nodes, and to check for fences to confirm.
+/// How often to probe unreachable nodes, and to check which of their pods' packets this node now
+/// drops.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 pub struct Fencing {
@@ -36,10 +39,11 @@ pub struct Fencing {
 struct State {
     /// The nodes that the leader currently cannot reach.
     silent_nodes: Vec<String>,
-    /// The generations of the allocations that this node has blocked on the servers' orders.
+    /// The allocations that this node has blocked on the servers' orders, identified by their
+    /// generation numbers.
     blocked: Vec<u64>,
-    /// The latest results about other nodes: which of them answer probes, and which of their fenced
-    /// pods' packets this node drops.
+    /// What this node last found out about other nodes. It lists which nodes answer probes, and the
+    /// cut-off pods on other nodes whose packets this node drops.
     witnessed: FenceReport,
     /// The networks that the last session renewal reported as reachable only through the VXLAN
     /// tunnel.
@@ -56,8 +60,9 @@ impl Fencing {
         }
     }
 
-    /// Checks other nodes' fences every second and after each change to a pod's interface. Triggers
-    /// a session renewal whenever there is something new to report.
+    /// Runs forever, and checks on unreachable nodes and on the pods that must be cut off there. It
+    /// checks every second, and after each change to a local pod's interface. Triggers a session
+    /// renewal whenever there is something new to report to the servers.
     pub async fn run(&'static self, session: &'static Session) {
         let mut changed = self.kernel.links.changed();
         while self.cluster.is_needed() {
@@ -83,8 +88,8 @@ impl Fencing {
         self.state.lock().silent_nodes = names;
     }
 
-    /// Blocks the sandboxes that the servers have ordered to be blocked. Returns true if there is a
-    /// new block to confirm to the servers. Blocks the thread.
+    /// Cuts off from the network the sandboxes that the servers name in `orders`. Returns true if a
+    /// sandbox was newly cut off, which must then be confirmed to the servers. Blocks the thread.
     pub fn block(&self, orders: &[BlockOrder]) -> bool {
         let before = self.state.lock().blocked.clone();
         let is_done = |order: &&BlockOrder| {
@@ -99,13 +104,14 @@ impl Fencing {
         has_news
     }
 
-    /// Checks which fenced pods' packets this node drops, and probes unreachable nodes. Returns
-    /// true if the result should be reported to the servers now.
+    /// Checks which pods on other nodes this node has cut off by dropping their packets. Also
+    /// probes the unreachable nodes. Returns true if the result should be reported to the servers
+    /// now.
     fn look(&self) -> bool {
         let is_witness = is_vxlan_only(&self.cluster.settings);
         let can_drop = is_witness && self.cluster.mirror().is_current;
-        // Probe after checking the fences, so that a fence's confirmation is never sent with a
-        // probe result that is older than the fence.
+        // First check which packets we drop, and only then probe the other nodes. The report must
+        // not pair a new packet filter with a probe result from before that filter existed.
         let dropped = if is_witness {
             routes::dropped(self.cluster)
         } else {
@@ -125,9 +131,10 @@ impl Fencing {
         has_news
     }
 
-    /// Probes each node that seems to be down, and returns whether it answered. This includes the
-    /// nodes that our own health check cannot reach, because it often notices before the leader
-    /// does.
+    /// Probes each node that seems to be down, and returns whether it answered.
+    ///
+    /// We probe the nodes that the leader cannot reach, and also those that our own health check
+    /// cannot reach. Our check often notices a failure before the leader does.
     fn probe(&self) -> HashMap<String, bool> {
         let mut suspects = BTreeSet::from_iter(self.state.lock().silent_nodes.clone());
         let problems = self.cluster.problems.borrow().clone();
@@ -138,8 +145,8 @@ impl Fencing {
         peers::answers(self.cluster, &suspects)
     }
 
-    /// Returns the networks and subnets whose pod addresses, according to this node's settings,
-    /// appear only inside the VXLAN tunnel.
+    /// Returns the networks and subnets whose pod addresses are never visible outside the VXLAN
+    /// tunnel, judging by this node's settings.
     fn tunnelled(&self) -> Vec<TunnelledNetwork> {
         if !is_vxlan_only(&self.cluster.settings) {
             return Vec::new();
@@ -158,8 +165,9 @@ impl Fencing {
             };
             let is_overlay = match &record.link {
                 Some(link) => link.request.mode == Mode::Overlay,
-                // This static address has no interface record, so another plugin created the
-                // interface or the record was lost. It may therefore be visible outside the tunnel.
+                // We have no record of this static address's interface. Either another plugin
+                // created the interface, or the record was lost. So we must assume that the address
+                // is visible outside the tunnel.
                 None if !allocation.claim.is_empty()
                     && (allocation.was_set_up || allocation.sandbox.is_none()) =>
                 {
@@ -184,17 +192,21 @@ impl Fencing {
     }
 }
 
-/// Returns true if all pod traffic to other nodes goes through the VXLAN tunnel. Only then can this
-/// node confirm a fence, because direct routes and another plugin's network bypass the tunnel's
-/// filter.
+/// Returns true if all pod traffic to other nodes goes through the VXLAN tunnel.
+///
+/// Only then can this node guarantee that it drops the packets of a cut-off pod on another node.
+/// The filter for those packets is on the tunnel, so direct routes and another plugin's network
+/// would bypass it.
 fn is_vxlan_only(settings: &Settings) -> bool {
     let overlay = settings.overlay.as_ref();
     settings.beside_cidrs.is_empty() && overlay.is_some_and(|overlay| !overlay.direct_routes)
 }
 
-/// Returns the node that a problem reports as unreachable. A node that only loses large packets is
-/// not included. ARP replies all look alike, so the health check would mistake the reply to our
-/// small probe for the reply to its large one.
+/// If the problem reports a node as unreachable, returns that node's name, so that we probe it.
+///
+/// A node that only loses large packets is not returned. ARP replies all look alike, so our small
+/// probe would confuse the health check. It would take our reply for the reply to its own large
+/// probe.
 fn unreachable_peer(problem: Problem) -> Option<String> {
     problem
         .peer

@@ -1,8 +1,10 @@
 //! Opens the node's session with the servers, and keeps renewing it. `session::state` decides when,
 //! and this module makes the calls.
 //!
-//! Only one renewal runs at a time, so that each response matches the fence timers that were
-//! started for it. A new pod that needs a renewal gets an extra one immediately.
+//! Before each renewal, the agent starts kernel timers that will block the pods' static addresses
+//! unless a later renewal succeeds. Only one renewal runs at a time, so that each response matches
+//! the timers that were started for it. If a new pod needs a renewal, an extra one starts
+//! immediately.
 
 mod long_lease;
 pub mod recovery;
@@ -56,13 +58,16 @@ pub struct Keepalive {
 }
 
 impl Keepalive {
-    /// Keeps the session open until `stop` fires. Each request from `asked` is answered once a
-    /// renewal that started after the request has been confirmed.
+    /// Keeps the node's session open until `stop` fires.
+    ///
+    /// Other tasks can request a renewal through `asked`. Such a request is answered when the
+    /// servers confirm a renewal that started after it.
     pub async fn run(self, mut asked: RenewalRequests, mut stop: oneshot::Receiver<()>) {
         let mut waiting: Vec<oneshot::Sender<()>> = Vec::new();
         let mut warnings = Vec::new();
-        // Check for `stop` only between renewals. A renewal that was still running could otherwise
-        // open a fence with the shutdown lease's longer timer before the servers have granted it.
+        // Check for `stop` only between renewals, never during one. At shutdown we request a long
+        // lease for the static addresses. A renewal that was still running could put that longer
+        // timer into effect before the servers have granted it.
         while stop.try_recv() == Err(TryRecvError::Empty) {
             waiting.retain(|one| !one.is_closed());
             let step = self
@@ -109,14 +114,14 @@ impl Keepalive {
                     fence_after_ms: response.fence_after_ms.into(),
                 };
                 let revision = response.revision;
-                // If the previous run took a long lease at shutdown, the servers end it only when
-                // we confirm that the listed addresses are fenced. So that confirmation is needed
-                // even if there is nothing to fence.
+                // The agent's previous run may have taken a long lease on its static addresses at
+                // shutdown. The servers end that lease only when we confirm that the addresses are
+                // fenced again. So we must send that confirmation even if no address needs a fence.
                 let has_long_lease = response.long_lease_ms > 0;
                 let has_fenced = self.take_over(response).await || has_long_lease;
-                // Record this boot in the boot file, so that the next boot can prove that it is the
-                // same machine. The write only goes to the page cache, and is synced in the
-                // background.
+                // Write this boot's ID and the current time to the boot file. After a reboot, the
+                // agent uses that file to prove that it runs on the same machine. The write only
+                // goes to the page cache, and is synced in the background.
                 self.parts.session.boot.note(sent_ms);
                 spawn_blocking(move || self.parts.session.boot.sync());
                 info!(epoch = grant.epoch, "the session is open");
@@ -144,9 +149,10 @@ impl Keepalive {
                     self.parts.kernel.cut_off_all(self.parts.pods).await;
                 }
                 if is_restored || is_replaced || refusal.code() == RefusalCode::InUse {
-                    // Give up all warm (pre-allocated) addresses. After a restore they may be
-                    // assigned to another node, and if another machine has taken this node's name,
-                    // they now belong to that machine.
+                    // Give up all warm (pre-allocated) addresses, because they may no longer be
+                    // ours. After a restore from a backup, the servers may assign them to another
+                    // node. If another machine has taken this node's name, they now belong to that
+                    // machine.
                     let given_up = spawn_blocking(move || {
                         self.parts
                             .session
@@ -168,9 +174,11 @@ impl Keepalive {
         self.withdraw_lost().await;
     }
 
-    /// Withdraws the routes of static pods that no longer have an allocation, before the next
-    /// renewal makes other nodes accept this node's traffic again. This covers a node that was
-    /// removed from the cluster, which gets no order to block its pods.
+    /// Removes the routes of pods whose static addresses are no longer allocated to them. This must
+    /// happen before the next renewal, which makes other nodes accept this node's traffic again.
+    ///
+    /// Normally the servers order the node to block such pods. But a node that was removed from the
+    /// cluster gets no such order.
     async fn withdraw_lost(self) {
         let mut lost = self.parts.kernel.links.summary().statics;
         for (key, _) in self.parts.pods.attachments().iter() {
@@ -212,8 +220,9 @@ impl Keepalive {
         }
     }
 
-    /// Merges the servers' list of this node's allocations into the agent's records, and adopts the
-    /// fences that an earlier run left. Returns true if any allocation needs a fence.
+    /// Merges the servers' list of this node's allocations into the agent's records. Also takes
+    /// over the fences that an earlier run left. (A fence blocks a static address when the node's
+    /// lease expires.) Returns true if any allocation needs a fence.
     async fn take_over(self, response: OpenSessionResponse) -> bool {
         let taken = spawn_blocking(move || {
             self.parts
@@ -229,16 +238,17 @@ impl Keepalive {
                 .apply_list(&response.allocations, is_pending);
             self.fencing.block(&response.block);
             let mut held = self.parts.pods.attachments().statics();
-            // Leave out the pods that the servers have ordered to be blocked. They stay listed
-            // until the block is confirmed, but their fences must remain closed.
+            // Leave out the pods that the servers have ordered us to block, because their addresses
+            // must stay blocked. The servers keep listing those allocations until we confirm the
+            // block.
             held.retain(|(_, one)| {
                 response
                     .block
                     .iter()
                     .all(|order| order.generation != one.generation)
             });
-            // Any warm addresses that the servers want back are returned by the renewal that
-            // follows immediately.
+            // The servers may want some warm (pre-allocated) addresses back. We return those in the
+            // renewal that follows immediately.
             self.parts.session.update_warm_pool(
                 self.parts.pods,
                 List {
@@ -278,8 +288,8 @@ impl Keepalive {
         let (endpoint, network_problems) = self.parts.cluster.for_renewal();
         let (open, differences) = {
             let attachments = self.parts.pods.attachments();
-            // Also report the unfenced static addresses that this node routes. The node attracts
-            // their traffic, so the servers must notify it when their allocations end.
+            // Also report the static addresses that have no fence, if this node routes them. Their
+            // traffic comes to this node, so the servers must tell us when their allocations end.
             let linked = attachments
                 .iter()
                 .filter(|(key, one)| !one.is_fenced() && announced.contains(&key.owner()));
@@ -319,8 +329,8 @@ impl Keepalive {
             fences: Some(self.fencing.for_renewal()),
         };
         request.scan = self.parts.scanner.for_renewal(request.encoded_len());
-        // Take the send time after arming the fences, so that the kernel's timers started earlier
-        // than the session's.
+        // Take the send time after starting the kernel timers that block static addresses. Those
+        // timers then start earlier than the agent's own timer for the session.
         let sent_ms = boot_time_ms();
         let outcome = self
             .parts
@@ -367,8 +377,9 @@ impl Keepalive {
         false
     }
 
-    /// Blocks all fenced static addresses on this node. Called when the servers no longer have the
-    /// node, which means that it was declared dead and its addresses are being reassigned.
+    /// Blocks every static address on this node that needs a lease. This is called when the servers
+    /// no longer know this node. It has then been declared dead, and its addresses are being
+    /// reassigned.
     async fn silence_all(self) {
         let silenced = spawn_blocking(move || {
             let fences = self.parts.kernel.fences.iter();
@@ -380,8 +391,10 @@ impl Keepalive {
         }
     }
 
-    /// Applies a confirmed renewal: blocks the pods whose allocations have ended, opens the other
-    /// fences, and updates the node's warm (pre-allocated) addresses.
+    /// Applies a session renewal that the servers have confirmed:
+    /// - blocks the pods whose allocations have ended,
+    /// - extends the leases of the other static addresses, by opening their fences,
+    /// - updates the node's warm (pre-allocated) addresses.
     fn confirm(self, response: RenewSessionResponse) -> News {
         let ended = self
             .parts
@@ -421,9 +434,13 @@ impl Keepalive {
         }
     }
 
-    /// Prepares a renewal by starting the fences' timers, and writing the send time to the boot
-    /// file. Returns the sandboxes that vanished without a DEL, the generations of those still
-    /// running, and the send time.
+    /// Prepares a session renewal. Starts the kernel timers for the leases of static addresses, and
+    /// writes the send time to the boot file.
+    ///
+    /// Returns three values:
+    /// - the sandboxes that vanished without a DEL,
+    /// - the generation numbers of the allocations whose sandboxes still exist,
+    /// - the send time.
     async fn arm(self, grant: Grant, is_extra: bool) -> (Vec<AbsentSandbox>, Vec<u64>, u64) {
         let looked = spawn_blocking(move || {
             if let Some(fences) = &self.parts.kernel.fences {
@@ -449,8 +466,8 @@ impl Keepalive {
     }
 }
 
-/// Returns true if the error shows that a server is too old to support sessions. That is either the
-/// server that was called, or another one that holds the cluster version back.
+/// Returns true if the error shows that a server is too old to support sessions. The old server is
+/// either the one that we called, or another one that keeps the cluster at an older version.
 fn are_older(error: &Error) -> bool {
     match error {
         Error::Protocol { code, .. } => *code == Code::Unimplemented,
@@ -459,8 +476,9 @@ fn are_older(error: &Error) -> bool {
     }
 }
 
-/// Queues a release for an allocation that a restored backup still lists. Its original DEL went to
-/// the cluster before the restore.
+/// Queues a release for an allocation that has ended, but that reappeared when the servers were
+/// restored from a backup. Its original DEL was sent after the backup was taken, so the restore
+/// lost it.
 fn end_again(session: &Session, ended: NodeAllocation) {
     let release = ReleaseRequest {
         attachment: ended.attachment,
@@ -481,7 +499,9 @@ fn end_again(session: &Session, ended: NodeAllocation) {
     }
 }
 
-/// Installs or removes the fence of a static address, to match its vSwitch's current fencing mode.
+/// Installs or removes the fence of a static address, depending on the current fencing mode of its
+/// vSwitch (subnet). The fence is a set of rules that block the address when the node's lease
+/// expires.
 fn fence(fences: &Fences, key: &Key, allocation: &Allocation) -> Result<(), String> {
     let done = match (&allocation.sandbox, allocation.is_fenced()) {
         (Some(sandbox), true) => fences.adopt(key, sandbox, &allocation.addresses),
@@ -494,9 +514,9 @@ fn fence(fences: &Fences, key: &Key, allocation: &Allocation) -> Result<(), Stri
 
 fn unanswered(session: &Session, error: &Error, now_ms: u64) {
     if berth_client::says_revoked(&error.to_string()) {
-        // Treat a revoked certificate as a refusal rather than an outage, so that the agent does
-        // not assign addresses by itself. The node may have been removed, and its warm addresses
-        // given to another node.
+        // Treat a revoked certificate as a refusal, not as an outage. In an outage, the agent would
+        // assign its pre-allocated addresses by itself. But this node may have been removed, and
+        // those addresses given to another node.
         return session.state.send_modify(|session| {
             if !session.trouble().is_some_and(berth_client::says_revoked) {
                 warn!(%error, "this node's certificate is revoked; running pods keep running, but new pods get no address. Give the node \

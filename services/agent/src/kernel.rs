@@ -1,5 +1,5 @@
-//! The agent's access to the node's kernel: the pods' interfaces, the fences that block static
-//! addresses, and ARP and ND probes.
+//! The agent's access to the node's kernel. It covers the pods' interfaces, probes by ARP and
+//! neighbour discovery, and fences (rules that block a static address when its lease expires).
 
 pub mod dad;
 pub mod eni_config;
@@ -33,8 +33,8 @@ pub struct Kernel {
 }
 
 impl Kernel {
-    /// Takes over the pod interfaces that an earlier run recorded, and its eBPF programs (DataPath
-    /// V2).
+    /// Takes over the pod interfaces and the eBPF programs (DataPath V2) from an earlier run of the
+    /// agent.
     pub fn open(
         host: &'static Host,
         arguments: &Arguments,
@@ -66,7 +66,7 @@ impl Kernel {
     }
 
     /// Removes allocations that the servers have ended, even if no DEL has arrived for them.
-    /// Returns once their fences are closed.
+    /// Returns once their static addresses are blocked.
     pub async fn end(&'static self, pods: &'static Pods, ended: Ended) {
         if ended.is_empty() {
             return;
@@ -77,8 +77,8 @@ impl Kernel {
         }
     }
 
-    /// Removes allocations that the servers have ended, and closes their fences. This is the
-    /// blocking form of `end`.
+    /// Removes allocations that the servers have ended, and blocks their static addresses. This is
+    /// the synchronous form of `end`.
     pub fn end_blocking(&self, pods: &Pods, ended: &Ended) {
         pods.update(|attachments| attachments.end(ended));
         for (key, _) in ended {
@@ -89,9 +89,10 @@ impl Kernel {
         }
     }
 
-    /// Disconnects all pods on this machine. Called when another machine has taken over this node's
-    /// name, so that other pods may have the same addresses. A pod that cannot be disconnected is
-    /// left for the next call.
+    /// Disconnects all pods on this machine. This is called when another machine has taken over
+    /// this node's name, because the pods' addresses may then be given to other pods.
+    ///
+    /// If a pod cannot be disconnected, the next call tries again.
     pub async fn cut_off_all(&'static self, pods: &'static Pods) {
         let all = pods.attachments().binds(|_, _| true);
         let mut detached = Ended::new();
@@ -106,8 +107,8 @@ impl Kernel {
         self.end(pods, detached).await;
     }
 
-    /// Closes the attachment's fence, if it has one, so that its static address can no longer send.
-    /// Blocks the thread.
+    /// Blocks the attachment's static address by closing its fence. Does nothing if the attachment
+    /// has no fence. Blocks the thread.
     pub fn close_fence(&self, key: &Key) {
         if let Some(fences) = &self.fences {
             fences.forget(key);

@@ -1,5 +1,6 @@
-//! Maintains the source-based routes that send packets from announced addresses to the right
-//! router. No ADD waits for this, because a subnet gets its routes before its first pod.
+//! Maintains source-based routes. They make sure that packets from an announced pod address leave
+//! through the right router. An ADD does not need to wait for these routes, because they are
+//! installed for a whole subnet before its first pod starts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,14 +15,16 @@ use super::Parts;
 use super::bgp::{is_established, peers};
 use crate::runner::{Cause, Reconciler, Round};
 
-/// How long to wait at startup for the servers to confirm the saved cluster state, which may be
-/// older than the routes in the kernel.
+/// How long to wait at startup for the servers to confirm the cluster state that we loaded from
+/// disk. That saved state may be older than the routes in the kernel, so we prefer not to act on
+/// it.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
 /// How long after the agent starts to keep the routes through a BGP peer whose session is not
 /// established yet.
 const ESTABLISHED_WITHIN: Duration = Duration::from_secs(60);
-/// How long to keep the routes through a BGP peer after its session has ended. This is longer than
-/// the BGP speaker waits before reconnecting when another program listens on the BGP port.
+/// How long to keep the routes through a BGP peer after its session has ended. The BGP speaker
+/// should have time to reconnect, even when it waits longer than usual because another program
+/// listens on the BGP port.
 const RECONNECTED_WITHIN: Duration = Duration::from_secs(15);
 
 /// The state of the reconciler that keeps the source-based routes in line with the cluster's
@@ -33,8 +36,8 @@ struct Egress {
     input: Input,
     /// The time at which the reconciler first ran.
     started_at: Option<Instant>,
-    /// Maps each BGP peer that has had a session since the agent started to the time at which it
-    /// was lost, or to `None` while the session is up.
+    /// For each BGP peer, the time at which its session was lost, or `None` while the session is
+    /// up. A peer has no entry until its first session since the agent started.
     lost_at: BTreeMap<String, Option<Instant>>,
 }
 
@@ -91,8 +94,8 @@ impl Egress {
         let problems = self.routes.reconcile(host, &cluster.settings, &self.input);
         round.problems = problems.unwrap_or_else(|error| {
             let message = format!("packets from this node's announced addresses may leave by the wrong router: {error}");
-            // Report the error only if the node announces something. Otherwise it may legitimately
-            // lack nftables.
+            // Report the error only if the node announces something. A node that announces nothing
+            // does not need nftables, and may not have it.
             Vec::from_iter(is_active.then(|| Problem::new(Reason::AnnouncementFailed, message)))
         });
         round.interval = is_active.then(|| self.routes.pause());

@@ -61,11 +61,11 @@ fn repair(parts: &Parts, node: &mut Node) -> Result<(), Error> {
     links.look_for_enis(node).and(cleared)
 }
 
-/// Maps each attachment with an allocation to whether it may send packets. Returns `None` until the
-/// servers have sent the node's allocations.
+/// Returns, for each pod interface that has an allocation, whether it may send packets. Returns
+/// `None` until the servers have sent the node's allocations.
 fn held(cluster: &Cluster, session: &Session, pods: &Pods) -> Option<Held> {
-    // Wait until the first session is open. The servers' list of allocations is applied just before
-    // that, and in between, fenced addresses would wrongly lose their routes.
+    // Wait until the first session is open. The servers' list of allocations is applied a moment
+    // earlier. In that moment, addresses that need a session would wrongly lose their routes.
     if !session.state.borrow().has_opened() {
         return None;
     }
@@ -79,8 +79,9 @@ fn held(cluster: &Cluster, session: &Session, pods: &Pods) -> Option<Held> {
     attachments.is_synced().then(|| all.collect())
 }
 
-/// Keeps the target of a live migration from sending until the cluster's state places its addresses
-/// on this node. Other interfaces may send until their addresses are placed elsewhere.
+/// Stops the target pod of a live migration from sending, until the cluster's state places its
+/// addresses on this node. All other pods are unaffected: they may send until their addresses are
+/// placed on another node.
 fn hold_back(cluster: &Cluster, node: &Node, held: Option<&mut Held>) {
     let Some(held) = held else { return };
     for request in node.requests().filter(|one| one.is_standby) {

@@ -1,5 +1,5 @@
-//! Permanently cuts one sandbox off from the network. If Berth created its interface, the interface
-//! is removed. Otherwise the sandbox gets a closed fence, which drops its packets.
+//! Permanently cuts one sandbox off from the network. If Berth created the sandbox's interface, the
+//! interface is removed. Otherwise nftables rules in the sandbox drop its packets.
 
 use std::io;
 
@@ -12,9 +12,11 @@ use crate::kernel::Kernel;
 use crate::pods::Pods;
 use crate::pods::record::{self, Key};
 
-/// Blocks the sandbox that the servers' order names. Succeeds only if the sandbox can no longer
-/// send from the order's addresses, or if the addresses are already released and cannot be found on
-/// this node. Blocks the thread.
+/// Cuts off the sandbox that the servers' order names. Blocks the thread.
+///
+/// Succeeds only in one of these cases:
+/// - The sandbox can no longer send from the order's addresses.
+/// - The addresses have already been released, and cannot be found on this node.
 pub fn carry_out(order: &BlockOrder, pods: &Pods, kernel: &Kernel) -> io::Result<()> {
     let key = Key::from(&order.attachment.clone().unwrap_or_default());
     let began_ms = boot_time_ms();

@@ -1,5 +1,7 @@
-//! Requests a long lease when the agent shuts down, so that fenced static addresses keep working
-//! until the next agent runs. That may take as long as an image pull.
+//! Requests a long lease from the servers when the agent shuts down.
+//!
+//! Some static addresses are blocked as soon as the agent stops renewing their lease. The long
+//! lease keeps them working until the next agent runs, which may take as long as an image pull.
 
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
@@ -10,8 +12,9 @@ use crate::kernel::fence::Fences;
 use crate::session::state::{Grant, Right};
 
 impl Keepalive {
-    /// Obtains a long lease, and starts the fences' timers for it with a last renewal. The lease is
-    /// recorded in the ledger before the kernel's timers start.
+    /// Obtains a long lease for the node's static addresses, and then applies it to the kernel's
+    /// timers with one last renewal. The order matters: the servers must have stored the lease
+    /// before the kernel relies on it.
     pub(super) async fn take_long_lease(self, warnings: &mut Vec<String>) {
         if self
             .parts
@@ -27,8 +30,8 @@ impl Keepalive {
             return;
         };
         let answer = self.ask(0, true).await.ok();
-        // Accept the lease only within the current session. A new session could have a different
-        // list of allocations for this node.
+        // Accept the lease only if the response belongs to our current session. In a new session,
+        // the servers could list different allocations for this node.
         let granted = answer.filter(|answer| answer.epoch == epoch && answer.long_lease_ms > 0);
         if let Some(answer) = granted {
             let grant = Grant {
@@ -37,8 +40,9 @@ impl Keepalive {
                 fence_after_ms: answer.long_lease_ms.into(),
             };
             if self.renew(grant, false, warnings).await {
-                // Sync the boot file. After a reboot, its record of this renewal proves that the
-                // machine restarted, so the servers need not wait for the lease to expire.
+                // Sync the boot file, which records the time of this renewal. After a reboot, that
+                // record proves to the servers that the machine has restarted. They then need not
+                // wait for the long lease to expire.
                 let _ = spawn_blocking(move || self.parts.session.boot.sync()).await;
                 info!(
                     lease_ms = answer.long_lease_ms,

@@ -1,5 +1,5 @@
-//! Reports the node's running pods to a cluster that was restored from a backup. The servers assign
-//! no addresses until the node has done so.
+//! Reports the node's running pods to servers that were restored from a backup. The servers assign
+//! no addresses until they have this report.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -39,9 +39,11 @@ impl LastReport {
         self.0.lock().is_none()
     }
 
-    /// Returns the allocations in `list` that had already ended when the node sent its report. The
-    /// backup still has them, because their DELs went to the old cluster. Only the first call after
-    /// a report returns anything.
+    /// Returns the allocations in the servers' `list` that had already ended when the node reported
+    /// its pods. The restored backup still has them, because their DELs were sent after the backup
+    /// was taken.
+    ///
+    /// Only the first call after a report returns anything.
     pub fn ended_since_backup(&self, list: &[NodeAllocation]) -> Vec<NodeAllocation> {
         let Some(Sent { live, at_ms }) = self.0.lock().take() else {
             return Vec::new();
@@ -73,8 +75,8 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Reports the node's running pods to the servers, and returns true if they are not waiting for
-    /// any other node's report. It is safe to repeat.
+    /// Reports the node's running pods to the servers. Returns true if the servers now have the
+    /// reports of all nodes. It is safe to call this again.
     pub async fn report(&'static self) -> bool {
         // The report includes the node's endpoint. An agent that has just started has it only after
         // its first network check, so wait for that.
@@ -122,8 +124,10 @@ impl Recovery {
         outcome.is_ok_and(|said| said.waiting == 0)
     }
 
-    /// Sends the report, with a fallback for servers older than 0.4.0. Those accept only sandboxes
-    /// that the agent has a record of, and release all others.
+    /// Sends the report of running pods, with a fallback for servers older than 0.4.0.
+    ///
+    /// Those servers reject a report that includes sandboxes of which the agent has no record. We
+    /// then send it again with only the recorded sandboxes, and the servers release all others.
     async fn send_to_any_release(
         &self,
         live: &[LiveSandbox],

@@ -10,8 +10,8 @@ use berth_proto::v1::{AttachmentKey, LiveSandbox, PodIdentity};
 use crate::pods::attachments::Attachments;
 use crate::pods::record::{Allocation, Key};
 
-/// The generation to report for a sandbox that the servers had stopped listing, but that still has
-/// its interface. See recovery.proto.
+/// The generation number to report for a sandbox that still has its interface, although the servers
+/// had stopped listing its allocation. See recovery.proto.
 const OLDEST: u64 = 1;
 /// The generation to report if the agent served the ADD by itself, or has lost the sandbox's
 /// record.
@@ -22,7 +22,8 @@ const NEWEST: u64 = u64::MAX;
 pub struct Survey {
     /// The recorded attachments whose sandboxes no longer exist.
     pub gone: BTreeSet<Key>,
-    /// The attachments that are the target of a live migration whose VM has not moved here yet.
+    /// The attachments of pods that are the target of a live migration, while the VM is still on
+    /// its old node.
     pub standbys: BTreeSet<Key>,
     /// The pod veths that Berth created, as found in the kernel.
     pub links: Vec<PodLink>,
@@ -57,8 +58,8 @@ impl Survey {
             .collect();
         #[cfg(feature = "planted")]
         if crate::planted::SILENT_BESIDE_FOREIGN.get() && !addresses.is_empty() {
-            // The deliberate defect: report one empty entry. The ledger treats that like an
-            // administrator's confirmation of the node.
+            // This is the deliberate bug: report a single empty entry instead of the pods. The
+            // servers treat that as if an administrator had confirmed the node.
             return vec![LiveSandbox::default()];
         }
         if !addresses.is_empty() || self.addresses.is_none() && !attachments.is_exhaustive() {
@@ -113,8 +114,9 @@ fn of_allocation(allocation: &Allocation, link: LiveSandbox) -> LiveSandbox {
     }
 }
 
-/// Describes a sandbox from its interface record. The interface may be the only record left, if the
-/// servers ran without data before the restore and so emptied the agent's list of allocations.
+/// Describes a sandbox from the record of its interface, which may be the only record left. That
+/// happens if the servers ran with empty data before they were restored. Their empty list then
+/// replaced the agent's list of allocations.
 fn of_link(link: &Request) -> LiveSandbox {
     LiveSandbox {
         pod: pod(&link.pod, &link.pod_uid),

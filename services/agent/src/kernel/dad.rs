@@ -13,7 +13,8 @@ use crate::kernel::neighbour::{self, Probe};
 use crate::mutex::Mutex;
 use crate::session::Session;
 
-/// The age at which a warm address's probe result is refreshed, at the next session renewal.
+/// A warm (pre-allocated) address is probed again once its last probe is this old. The age is
+/// checked at each session renewal.
 const ASK_AGAIN_MS: u64 = 30_000;
 /// The maximum age of a usable probe result. If the result is older, the ADD probes the address
 /// itself.
@@ -54,8 +55,8 @@ pub async fn run(dad: &Dad, session: &Session) {
         match asked.await {
             Ok(Ok((mut free, found))) => {
                 free.retain(|address| found.iter().all(|(taken, _)| taken != address));
-                // Do not cache the result for an address that a pod got during the probe. It must
-                // be probed again if it becomes warm again.
+                // If a pod got one of the addresses during the probe, do not cache the result for
+                // that address. It will need a new probe when it returns to the pool.
                 let lent = session.warm_pool.on_links();
                 free.retain(|address| lent.contains(address));
                 dad.cache.note(&free, asked_at_ms);

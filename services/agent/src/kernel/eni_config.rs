@@ -1,7 +1,9 @@
-//! Translates Terway's ConfigMap `eni-config` into Berth's settings.
+//! Translates `eni-config`, the ConfigMap of Alibaba Cloud's CNI plugin Terway, into Berth's
+//! settings.
 //!
 //! The agent applies the keys that affect the node's pod interfaces. The other keys configure the
-//! cluster, which a node may not change. For those, the report gives the command to run.
+//! whole cluster, which a node is not allowed to change. For those keys, the agent prints the
+//! command that an administrator should run.
 
 mod keys;
 

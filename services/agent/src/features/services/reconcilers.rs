@@ -68,9 +68,9 @@ fn upkeep(parts: &'static Parts, kernel: &'static Services) -> Reconciler {
         if freshness.is_current {
             kernel.retry();
         } else if streams.services.age_ms() >= Some(CURRENT_FOR_MS) && streams.routes.is_current() {
-            // The Service data is outdated, so deleted backends are not being reported. Use the
-            // released addresses from the route stream to find them instead. After a failure, the
-            // next round tries again.
+            // The Service data is outdated, so it does not tell us which backends were deleted. The
+            // route updates are current, so treat a backend as deleted if its address has been
+            // released. A failure is ignored, because the next round tries again.
             drop(kernel.disconnect_udp_from(|backend| parts.cluster.is_unused(backend)));
         }
         let is_taken_over = parts.is_auto && kernel.has_kube_proxy();
@@ -100,8 +100,9 @@ fn find_kube_proxy(kernel: &'static Services) -> Reconciler {
     reconciler.every(LOOK_EVERY).after(sleep(LOOK_EVERY))
 }
 
-/// Creates the reconciler that disconnects UDP sockets from deleted backends. It runs twice after
-/// each change, to catch a `connect` that had just chosen the old backend.
+/// Creates the reconciler that disconnects UDP sockets from deleted Service backends. It runs twice
+/// after each change. The second run catches a socket whose `connect` had chosen the old backend
+/// just before the change.
 fn disconnect_udp(parts: &Parts, kernel: &'static Services) -> Reconciler {
     let reconciler = Reconciler::new("disconnect UDP sockets from deleted backends", |round| {
         let is_new = matches!(round.cause, Cause::Signal);

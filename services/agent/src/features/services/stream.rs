@@ -10,8 +10,9 @@ use tonic::Streaming;
 use crate::features::Parts;
 use crate::watch::{Batch, CURRENT_FOR_MS, Handler, Resource};
 
-/// How long the eBPF programs keep handling Services after the last message from the servers, which
-/// send one every second. The kernel's copy of this deadline is rounded down to whole seconds.
+/// How long the eBPF programs keep handling Services after the last message from the servers. The
+/// servers send a message every second. The kernel's copy of this deadline is rounded down to whole
+/// seconds.
 const SILENT_AT_MOST: Duration = Duration::from_secs(3);
 
 pub struct ServiceHandler(pub &'static Parts);

@@ -7,8 +7,9 @@ use berth_conventions::terway::{pool_flag, why_ignored};
 use berth_proto::v1::{LinkOptions, PodRoute};
 use serde_json::{Map, Value};
 
-/// Returns the combined values of all keys that map to the same `berthctl pool set` flag as `key`.
-/// They must be combined, because a second command would replace the list that the first one set.
+/// Several of Terway's keys can translate to the same flag of `berthctl pool set`. This returns the
+/// combined values of `key` and of all other keys with the same flag. They must go into one
+/// command, because a second command would replace the list that the first one set.
 pub fn merged(key: &str, keys: &Map<String, Value>) -> Option<Value> {
     let flag = |key: &str| pool_flag(&key.trim().to_ascii_lowercase());
     let own = flag(key)?;
@@ -17,8 +18,8 @@ pub fn merged(key: &str, keys: &Map<String, Value>) -> Option<Value> {
     Some(Value::from_iter(all))
 }
 
-/// Translates one of Terway's keys, and returns the report's text for it: applied to `defaults`,
-/// ignored, or a command to run.
+/// Translates one of Terway's configuration keys, and returns a line for the user. The line says
+/// that the key was applied to `defaults`, that it was ignored, or which command to run for it.
 pub fn translate(key: &str, value: &Value, defaults: &mut LinkOptions) -> Result<String, String> {
     if let Some(why) = why_ignored(key) {
         return Ok(format!("ignored: {why}"));
@@ -97,9 +98,9 @@ fn command(key: &str, value: &Value) -> Option<String> {
     Some(format!("berthctl pool set POOL {flags}"))
 }
 
-/// Translates Terway's `eniip_virtual_type`, which selects both the type of pod interface and the
-/// use of eBPF. Berth needs two commands, because the node pool sets the former and the Helm chart
-/// the latter.
+/// Translates Terway's key `eniip_virtual_type`, which selects both the type of pod interface and
+/// the use of eBPF. In Berth this takes two commands. The type of interface is set on the node
+/// pool, and eBPF is enabled in the Helm chart.
 fn virtual_type(value: &str) -> String {
     let (is_ipvlan, data_path) = match value.to_lowercase().as_str() {
         "veth" => (false, "v1"),
