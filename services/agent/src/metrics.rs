@@ -1,5 +1,6 @@
 //! Serves the agent's Prometheus metrics at /metrics. On a loopback address, any client may read
-//! them. On other addresses, the client needs a certificate from the CA that signed the node's.
+//! them. On other addresses, the client needs a certificate from the same CA as the node's
+//! certificate.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -244,8 +245,10 @@ impl Metrics {
     }
 }
 
-/// Serves /metrics on this address forever, over TLS if `certificates` are given. If the port is
-/// taken, it keeps retrying instead of stopping the agent, which pods depend on.
+/// Serves /metrics on this address forever, over TLS if `certificates` are given.
+///
+/// If the port is taken, this keeps retrying. It must not stop the agent, because pods depend on
+/// the agent.
 pub async fn serve(
     metrics: &'static Metrics,
     parts: &'static Parts,

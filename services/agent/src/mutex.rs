@@ -2,9 +2,13 @@
 
 use std::sync::{self, MutexGuard, PoisonError};
 
-/// A mutex that ignores poisoning. Release builds abort on a panic, so only other builds are
-/// affected. They can safely continue, because locked data is replaced as a whole, is reread from
-/// the kernel or a file, or fails safe: a half-updated fence closes.
+/// A mutex that ignores poisoning.
+///
+/// Release builds abort on a panic, so poisoning can only happen in other builds. Ignoring it is
+/// safe, because one of these holds for all data behind such a lock:
+/// - it is always replaced as a whole,
+/// - it is read again from the kernel or from a file, or
+/// - it fails safe. For example, a half-updated fence blocks its address.
 #[derive(Debug, Default)]
 pub struct Mutex<T>(sync::Mutex<T>);
 

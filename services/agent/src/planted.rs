@@ -4,7 +4,7 @@
 use std::cell::Cell;
 
 thread_local! {
-    /// If set, agents on this thread report no pods to a restored cluster when their node also has
-    /// a container that Berth does not manage.
+    /// Switches the bug on for the agents on this thread. With the bug, an agent reports none of
+    /// its pods to a restored cluster if its node also runs a container that Berth does not manage.
     pub static SILENT_BESIDE_FOREIGN: Cell<bool> = const { Cell::new(false) };
 }

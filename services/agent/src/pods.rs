@@ -70,9 +70,11 @@ impl Pods {
         self.store.flush_or_warn();
     }
 
-    /// Finds the network namespaces of fenced pods through their veths, if the records were lost
-    /// with the state folder. The agent cannot renew a fence whose namespace it cannot find, so the
-    /// fence would close.
+    /// Finds the network namespaces of pods whose static address needs a lease, if their records
+    /// were lost with the state folder. Each namespace is found through the pod's veth.
+    ///
+    /// The agent must enter the namespace to renew the lease. Otherwise the address would be
+    /// blocked when the lease expires.
     fn find_fenced_sandboxes(&self) {
         let mut lost = self.attachments().statics();
         lost.retain(|(_, one)| one.is_fenced() && one.sandbox.is_none());

@@ -1,9 +1,12 @@
-//! Manages fences, the nftables rules that block a pod's static address unless the node's session
-//! keeps being renewed. This module decides when a fence's timer is started (armed), and when the
-//! fence is opened or closed. `berth_datapath::Fence` has the rules themselves.
+//! Manages fences. A fence is a set of nftables rules that block a pod's static address unless the
+//! node keeps renewing its session. An open fence lets the pod's packets pass until its timer
+//! expires, and a closed fence drops them.
 //!
-//! Only running pods with the fencing mode "lease" get a fence. In any mode, however, a static
-//! address that is still on its interface after a DEL is blocked.
+//! This module decides when a fence's timer is started (armed), and when the fence is opened or
+//! closed. `berth_datapath::Fence` has the rules themselves.
+//!
+//! A running pod gets a fence only if its fencing mode is "lease". But in every mode, we block a
+//! static address that is still on its interface after a DEL.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,14 +20,16 @@ use crate::mutex::Mutex;
 use crate::pods::record::Key;
 use crate::pods::sandbox::{Sandbox, inside};
 
-/// All fences that this agent must keep open, so that their static addresses can send. Every method
-/// blocks the thread for a few milliseconds per sandbox.
+/// The fences of all pods on this node. A fence is a set of nftables rules that block a pod's
+/// static address unless the agent keeps renewing its lease.
+///
+/// Every method blocks the thread for a few milliseconds per sandbox.
 #[derive(Debug)]
 pub struct Fences {
     proxy: Mutex<ProxyFence>,
     all: Mutex<BTreeMap<Key, Fence>>,
-    /// The sandboxes and interfaces whose released addresses were never removed. Their fences are
-    /// closed, and no renewal opens them.
+    /// The sandboxes and interface names that kept their addresses after a DEL. We have blocked
+    /// those addresses, and no session renewal unblocks them.
     silenced: Mutex<Vec<(Sandbox, String)>>,
 }
 
@@ -32,11 +37,13 @@ pub struct Fences {
 struct Fence {
     sandbox: Sandbox,
     rules: Rules,
-    /// Which of the fence's two timed sets the rules currently use.
+    /// Which of the fence's two nftables sets is in use. The addresses may send until their entries
+    /// in that set expire. Each renewal fills the other set, and then switches to it.
     open: Side,
     /// True if this run of the agent has opened the fence at least once.
     was_opened: bool,
-    /// True if the timer of the other set has been started for the renewal that is in progress.
+    /// True if the unused nftables set has been filled, with a new timer, for the session renewal
+    /// that is in progress.
     is_armed: bool,
 }
 
@@ -56,8 +63,8 @@ impl Fences {
         })
     }
 
-    /// Installs a closed fence in the sandbox. Its addresses cannot send until a session renewal
-    /// that starts after this call is confirmed.
+    /// Installs a closed fence in the sandbox, which blocks the addresses. They stay blocked until
+    /// the servers confirm a session renewal that starts after this call.
     pub fn install(&self, key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> io::Result<()> {
         self.forgive(key, sandbox);
         let is_same =
@@ -84,9 +91,11 @@ impl Fences {
         Ok(())
     }
 
-    /// Starts the fences' kernel timers, just before a session renewal is sent. An extra renewal
-    /// arms only fences that were never opened, so that a new pod does not cost two nftables
-    /// transactions for every other pod.
+    /// Starts a new kernel timer for each fence. Call this just before sending a session renewal.
+    ///
+    /// `is_extra` is true for an unscheduled renewal, such as one for a new pod. We then skip the
+    /// fences that are already open. Otherwise each new pod would cost two nftables transactions
+    /// for every other pod.
     pub fn arm(&self, timeout_ms: u64, is_extra: bool) {
         self.all.lock().retain(|key, fence| {
             if !fence.sandbox.is_at_its_path() {
@@ -111,8 +120,8 @@ impl Fences {
         self.change_proxy(|proxy| proxy.arm(&addresses, timeout_ms));
     }
 
-    /// Switches the armed fences to their new timers, which extends their leases. Call this when
-    /// the renewal has been confirmed.
+    /// Switches each fence to the timer that `arm` started, which lets its addresses send until
+    /// that timer expires. Call this when the servers have confirmed the session renewal.
     pub fn open(&self) {
         self.change_proxy(ProxyFence::confirm);
         for (key, fence) in self
@@ -132,7 +141,8 @@ impl Fences {
         self.all.lock().is_empty()
     }
 
-    /// Returns true if each of these attachments has a fence that a renewal has opened.
+    /// Returns true if the static addresses of all these attachments have been unblocked by a
+    /// session renewal.
     pub fn are_open<'a>(&self, mut keys: impl Iterator<Item = &'a Key>) -> bool {
         let all = self.all.lock();
         let is_open = |key| all.get(key).is_some_and(|fence: &Fence| fence.was_opened);
@@ -182,8 +192,10 @@ impl Fences {
     }
 
     /// Blocks addresses that are still on a sandbox's interface after their DEL, whatever the
-    /// fencing mode. Does nothing if `is_back` reports that the interface was added again. Returns
-    /// true if the addresses are now blocked.
+    /// fencing mode. Returns true if the addresses are now blocked.
+    ///
+    /// Does nothing if `is_back` returns true, which means that a newer ADD has set the interface
+    /// up again.
     pub fn silence(
         &self,
         key: &Key,
@@ -289,8 +301,8 @@ impl Fence {
 
     fn arm(&mut self, timeout_ms: u64) -> io::Result<()> {
         if self.try_arm(timeout_ms).is_err() {
-            // A program in the pod has probably flushed the rules. Reinstall them closed, and let
-            // this renewal open them with all the others.
+            // A program in the pod has probably flushed the nftables rules. Install them again,
+            // with the address blocked. The current renewal will unblock it when it is confirmed.
             self.install_again()?;
             self.try_arm(timeout_ms)?;
         }

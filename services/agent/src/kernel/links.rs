@@ -20,15 +20,17 @@ use crate::clock::boot_time_ms;
 use crate::mutex::Mutex;
 use crate::pods::record::Key;
 
-/// How long to keep reporting a missing ENI after a pod last needed it. By then the servers have
-/// checked with the cloud and stopped using the ENI.
+/// How long to keep reporting that a cloud network interface (ENI) is missing, after a pod last
+/// needed it. By then the servers have checked with the cloud, and have stopped using that ENI.
 const MISSING_FOR_MS: u64 = 900_000;
 /// The maximum number of missing ENIs in one session renewal, as defined in sessions.proto.
 const MISSING_MAX: usize = 20;
 
 pub struct Links {
-    /// The data path's state. The lock is fair, and is taken before the work moves to a blocking
-    /// thread, so a DEL cannot overtake the ADD before it.
+    /// The state of the node's data path.
+    ///
+    /// This lock is fair, and callers take it before they move their work to a blocking thread. So
+    /// changes run in order, and a DEL cannot overtake the ADD before it.
     node: Arc<tokio::sync::Mutex<Node>>,
     /// Default interface options, used for anything that the CNI configuration does not set.
     pub defaults: LinkOptions,
@@ -41,8 +43,9 @@ pub struct Links {
     /// The local pod addresses that had no working route at the last periodic repair, each with its
     /// pod's name.
     pub unrouted: watch::Sender<Vec<(IpAddr, String)>>,
-    /// The MACs of the node's ENIs, from the last session renewal. `None` if the node is in no ENI
-    /// pool, or the servers have not sent the list.
+    /// The MACs of the node's cloud network interfaces (ENIs), as listed in the last session
+    /// renewal. `None` if the node's pool does not use ENIs, or if the servers have not sent the
+    /// list.
     pub enis: watch::Sender<Option<BTreeSet<Mac>>>,
     pub shaping: shaping::Observed,
     /// The ENIs that a pod needs but that have no interface in the kernel, by ENI ID.

@@ -46,15 +46,16 @@ const ETHERNET_HEADER_BYTES: usize = 14;
 /// The size of the receive buffer for a frame. It fits every ARP or ND frame that we expect, and
 /// longer frames are truncated.
 const FRAME_BYTES: usize = 128;
-/// The maximum number of frames to read after a deadline has passed, which is about what a socket's
-/// buffer holds. Without a limit, a busy link would keep the reader going forever.
+/// The maximum number of frames to read after a deadline has passed. We still read the frames that
+/// were already queued, and a socket's buffer holds about this many. Without a limit, a busy link
+/// would keep the reader going forever.
 const LATE_READS_MAX: u32 = 256;
 
 /// A packet socket for sending and receiving raw Ethernet frames on one interface in the calling
 /// thread's network namespace.
 struct Link {
-    /// The packet socket. It receives from all interfaces, because binding it to one takes the
-    /// kernel about ten milliseconds.
+    /// The packet socket. It is not bound to the interface, because binding takes the kernel about
+    /// ten milliseconds. It therefore receives frames from all interfaces.
     socket: OwnedFd,
     interface: LinkAddr,
     own: Mac,
@@ -66,13 +67,14 @@ struct Link {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Probe<'a> {
     pub wait: Duration,
-    /// The interface to probe on. If `None`, the Ethernet interface in the address's network is
-    /// used, and an address without such an interface is not probed.
+    /// The interface to probe on. If `None`, each address is probed on the Ethernet interface whose
+    /// network contains it. If there is no such interface, the address is not probed.
     pub interface: Option<&'a str>,
     /// Whether to ignore answers from ND proxies. Set for a static address, because its previous
     /// node may still have a proxy entry for it.
     pub ignores_proxies: bool,
-    /// MACs whose answers are ignored, because a switch may still have them cached for the address.
+    /// Answers from these MACs are ignored. They are old MACs for the address, which a switch may
+    /// still have in its cache.
     pub stale: &'a [Mac],
 }
 
@@ -103,8 +105,11 @@ pub fn who_has(addresses: &[IpAddr], probe: Probe<'_>) -> io::Result<Vec<(IpAddr
     Ok(found)
 }
 
-/// Returns true if the frame's sender is a cluster node or an ARP proxy. That is the case if its
-/// MAC belongs to this node, or if it answers for this node's address or for one of `nodes`.
+/// Returns true if the sender of `heard` is a cluster node or an ARP proxy. That is the case if any
+/// of these holds:
+/// - its MAC belongs to this node,
+/// - it answers for this node's address,
+/// - it answers for one of the addresses in `nodes`.
 pub fn speaks_for_node(
     interface: Option<&str>,
     heard: Heard,
@@ -302,8 +307,8 @@ impl Link {
             if probe.ignores_proxies && packet::is_from_proxy(&frame) {
                 continue;
             }
-            // Never treat a proxy's answer as a stale cache entry, because it means that the
-            // proxy's node still has a pod with this address.
+            // Never ignore an answer from a neighbour discovery proxy, even if its MAC is listed as
+            // stale. The answer means that the proxy's node still has a pod with this address.
             let is_stale = |mac| probe.stale.contains(&mac) && !packet::is_from_proxy(&frame);
             open.retain(|address| match packet::claimant(&frame, *address) {
                 Some(mac) if mac != self.own && !is_stale(mac) => {

@@ -14,8 +14,9 @@ use crate::kernel::neighbour;
 use crate::mutex::Mutex;
 use crate::refusal::refusal;
 
-/// Remembers which interfaces with a static address were allowed to send at the last periodic
-/// repair, to detect when one becomes active.
+/// Detects when a pod with a static address becomes active on this node, as at the end of a live
+/// migration. To do that, it remembers which of those pods were allowed to send at the last
+/// periodic repair.
 #[derive(Default)]
 pub struct Arrivals {
     rounds: Mutex<Rounds>,
@@ -27,8 +28,11 @@ struct Rounds {
     silent: BTreeSet<Owner>,
 }
 
-/// Refuses the target of a live migration if this node's routes could not follow the VM. Another
-/// plugin's secondary network is accepted, because there the VM announces its new location itself.
+/// Returns an error if the pod is the target of a live migration, but this node could not switch
+/// its routes when the VM arrives.
+///
+/// A secondary network that another plugin sets up is always accepted. On such a network, the VM
+/// announces its new location itself.
 pub fn obstacle(
     follows_routes: bool,
     asked: &Asked,
@@ -52,8 +56,8 @@ pub fn obstacle(
 }
 
 impl Arrivals {
-    /// Announces the addresses of interfaces that have just become active. That is either a
-    /// migration's target, or its source after a failed migration.
+    /// Announces the addresses of pods that have just become active on this node. Such a pod is the
+    /// target of a live migration that has finished, or the source of one that has failed.
     pub fn announce(&self, node: &Node, held: Option<&Held>) {
         let Some(held) = held else { return };
         let mut rounds = self.rounds.lock();
@@ -66,8 +70,8 @@ impl Arrivals {
             }
             if last.silent.contains(&owner) || request.is_standby && !last.sending.contains(&owner)
             {
-                // Announce the gateway's new MAC to the VM, which has cached the one from the other
-                // node.
+                // The VM still has the MAC of its gateway on the other node in its cache. Announce
+                // the gateway's MAC on this node.
                 if let Some((veth, _)) = request.node_link() {
                     send(veth, request.ips().map(node_hop).collect());
                 }

@@ -205,8 +205,9 @@ fn mode(options: &LinkOptions, given: &AllocateResponse) -> Result<Mode, Error> 
         return Err(Error::Config("the pod's address is in a VPC, but the servers returned no ENI for it; register the node with --pool, and \
             upgrade the servers if they are older than the agent".into()));
     }
-    // The modes shared, ipvlan and trunk can coexist on one node, because each pod's PodNetworking
-    // rule chooses between shared and trunk. So the configured mode need not match exactly.
+    // The configured mode need not match the pod's mode exactly. Pods in the modes shared, ipvlan
+    // and trunk can run on the same node, because a PodNetworking rule chooses between shared and
+    // trunk for each pod.
     let shares = |mode: &str| ["shared", "ipvlan", "trunk"].contains(&mode);
     let fits = match options.mode.as_str() {
         "" => true,

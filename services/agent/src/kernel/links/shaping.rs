@@ -10,8 +10,8 @@ use crate::clock::boot_time_ms;
 use crate::mutex::Mutex;
 use crate::pods::attachments::Attachments;
 
-/// How long after a pod's interface is first seen to ignore its bandwidth settings. The `bandwidth`
-/// plugin runs after Berth's ADD, so the limit may not be set yet.
+/// How long to wait after first seeing a pod's interface before we trust its bandwidth settings.
+/// The `bandwidth` plugin runs after Berth's ADD, so at first the limit may not be set yet.
 const SETTLES_MS: u64 = 2_000;
 /// The maximum number of pods whose bandwidth state is sent in one session renewal, as defined in
 /// sessions.proto.

@@ -16,8 +16,9 @@ use super::{FRAME_BYTES, Heard, Link, packet, protocol};
 
 /// The maximum number of frames that one call of `receive` reads.
 const BATCH_FRAMES: usize = 32;
-/// The maximum number of addresses in the socket's BPF filter, whose size the kernel limits. With
-/// more addresses, the filter passes all ARP frames or all neighbour advertisements.
+/// The maximum number of addresses in the socket's BPF filter. The kernel limits the size of a
+/// filter. With more addresses than this, the filter passes all ARP frames or all neighbour
+/// advertisements.
 const FILTERED_MAX: usize = 256;
 
 /// A non-blocking packet socket that watches a set of addresses. Only opening and closing it can
@@ -85,8 +86,8 @@ impl Listener {
     /// Sends a probe to find out whether another host uses the address.
     pub fn probe(&self, address: IpAddr) -> io::Result<()> {
         self.link.send(&match (address, self.link_local) {
-            // Send the solicitation from our link-local address. The reply to one without a source
-            // would go to all hosts, and overwrite their neighbour caches.
+            // Send the neighbour solicitation from our link-local address. If it had no source
+            // address, the reply would go to all hosts and overwrite their neighbour caches.
             (IpAddr::V6(address), Some(source)) => {
                 packet::solicitation(self.link.own, source, address)
             }

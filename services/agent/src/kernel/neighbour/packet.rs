@@ -15,8 +15,8 @@ const IPV6: [u8; 2] = [0x86, 0xdd];
 /// The fixed start of an ARP packet: hardware type Ethernet, protocol IPv4, and the lengths of
 /// their addresses.
 const ARP_KIND: [u8; 6] = [0, 1, 0x08, 0, 6, 4];
-/// The byte offsets of an ARP packet's operation within an Ethernet frame. The following constants
-/// locate other fields in the same way.
+/// The position of the ARP operation field within an Ethernet frame, in bytes. The following
+/// constants give the positions of other fields.
 const ARP_OPERATION: Range<usize> = 20..22;
 const ARP_TARGET_MAC: Range<usize> = 32..38;
 const ADVERTISEMENT_FLAGS: usize = 58;
@@ -27,8 +27,8 @@ const HOP_LIMIT: usize = 21;
 pub const ICMPV6_TYPE: usize = 54;
 pub const ND_TARGET: usize = 62;
 const ND_OPTIONS: usize = 78;
-/// The type and length of the ND option that carries the sender's MAC. `TARGET_MAC` is the same for
-/// the target's.
+/// The type and length of the neighbour discovery option that carries the sender's MAC.
+/// `TARGET_MAC` is the option that carries the target's MAC.
 const SOURCE_MAC: [u8; 2] = [1, 1];
 const TARGET_MAC: [u8; 2] = [2, 1];
 pub const ICMPV6: u8 = 58;
@@ -148,15 +148,18 @@ pub fn claimant(frame: &[u8], address: IpAddr) -> Option<Mac> {
     }
 }
 
-/// Returns the sender's MAC if the frame is an ARP reply for `address`. The host's own ARP requests
-/// also contain its address, but do not prove that it received ours.
+/// Returns the sender's MAC if the frame is an ARP reply for `address`. We ignore that host's ARP
+/// requests: they also contain its address, but do not prove that our request reached it.
 pub fn replier(frame: &[u8], address: Ipv4Addr) -> Option<Mac> {
     let is_reply = frame.get(ARP_OPERATION)? == [0, 2];
     claimant(frame, address.into()).filter(|_| is_reply)
 }
 
-/// Parses a frame as an address claim or an ARP probe. Returns `None` for anything else, including
-/// a proxy's advertisement and one that has passed through a router (RFC 4861 §7.1.2).
+/// Parses a frame in which a host claims an address, or sends an ARP probe for one. Returns `None`
+/// for any other frame.
+///
+/// A neighbour advertisement does not count if it comes from a proxy, or if it has passed through a
+/// router (RFC 4861 §7.1.2).
 pub fn hear(frame: &[u8]) -> Option<Heard> {
     let claimed = if bytes_at(frame, 12)? == ARP {
         IpAddr::from(bytes_at::<4>(frame, ARP_SENDER)?)
