@@ -66,8 +66,9 @@ impl Kernel {
             _ => return,
         }
         // Ignore errors. The request fails if the interface or the entry has just been removed, and
-        // then the neighbour simply does not get confirmed. Do not use `NLM_F_REPLACE`, because it
-        // would clear the entry's `router` flag.
+        // the neighbour then simply stays unconfirmed.
+        //
+        // Do not use `NLM_F_REPLACE`, because it would clear the entry's `router` flag.
         drop(self.ask(Message::NewNeighbour(request), NLM_F_CREATE));
     }
 }

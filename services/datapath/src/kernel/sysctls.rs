@@ -1,5 +1,5 @@
-//! One-time changes to the node's sysctls. They are not part of any pod's list of desired kernel
-//! state.
+//! Makes one-time changes to the node's sysctls. These changes apply to the whole node, so they are
+//! not listed among the settings that an individual pod needs.
 
 use std::fs;
 
@@ -8,15 +8,17 @@ use tracing::{info, warn};
 use crate::kernel::{Item, Kernel, set, setting};
 use crate::model::attachment::is_veth_name;
 
-/// The neighbour table limits that Berth sets. The kernel's default of 1,024 entries is too low,
-/// because all network namespaces share the table, and each pod needs one entry on the node and one
-/// of its own.
+/// The neighbour table limits that Berth sets. The kernel's default of 1,024 entries is too low.
+/// All network namespaces share the table, and each pod needs two entries: one in the node's
+/// namespace and one in its own.
 const NEIGHBOUR_LIMITS: [(&str, &str); 2] = [("gc_thresh2", "8192"), ("gc_thresh3", "16384")];
 
-/// Changes `accept_ra` from 1 to 2 on the node's interfaces. Call this before enabling IPv6
-/// forwarding. With forwarding on, an interface ignores router advertisements unless `accept_ra` is
-/// 2, and the node would lose its routes. The `default` entry is changed too, which covers
-/// interfaces that are created later.
+/// Keeps the node's interfaces accepting IPv6 router advertisements, by changing `accept_ra` from 1
+/// to 2. Call this before enabling IPv6 forwarding.
+///
+/// With forwarding on, an interface ignores advertisements unless `accept_ra` is 2, so the node
+/// would lose its routes. The `default` entry is changed too, which covers interfaces that are
+/// created later.
 pub fn keep_router_advertisements(kernel: &mut Kernel) {
     let links = fs::read_dir("/proc/sys/net/ipv6/conf")
         .into_iter()

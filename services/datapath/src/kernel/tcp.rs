@@ -53,8 +53,8 @@ impl Inspector {
         Socket::open(NETLINK_SOCK_DIAG).map(Self)
     }
 
-    /// Returns the state of a connection, or `None` if the socket with this cookie no longer has
-    /// that connection.
+    /// Returns the state of the TCP connection between `ends`. Returns `None` if that connection no
+    /// longer exists, or no longer belongs to the socket with this `cookie`.
     pub fn progress(&mut self, ends: Ends, cookie: u64) -> io::Result<Option<Progress>> {
         // Build a `struct inet_diag_req_v2` that asks for the socket's `tcp_info`.
         let mut body = vec![ends.family().as_raw() as u8, TCP, 1 << (INFO - 1), 0];

@@ -44,15 +44,16 @@ pub struct ListedElement {
     /// The element's verdict, still in netlink encoding. It is empty unless the set is a verdict
     /// map.
     pub verdict: Vec<u8>,
-    /// True if the element is a catch-all, or has a limit or a quota, so that its key alone does
-    /// not decide whether a packet matches.
+    /// True if the element's key alone does not decide whether a packet matches. This is the case
+    /// for a catch-all element, and for an element with a limit or a quota.
     pub is_conditional: bool,
     ends_interval: bool,
 }
 
 #[derive(Debug)]
 pub struct IpSet {
-    /// The address or network in the first component of each entry.
+    /// The address or network of each entry. If an entry has several components, such as an address
+    /// and a port, this is the first one.
     pub networks: Vec<IpNet>,
     /// True if every packet with an address in `networks` matches the set, with no further
     /// conditions.
@@ -181,7 +182,8 @@ impl Nftables {
             let bits = find(entry, &[3]).and_then(<[u8]>::first).copied();
             set.networks
                 .push(IpNet::new(host.addr(), bits.unwrap_or(host.prefix_len())).ok()?);
-            // An entry with flags, such as `nomatch`, makes the set inexact.
+            // If an entry has flags, such as `nomatch`, a packet's address alone no longer decides
+            // whether it matches.
             set.is_exact &= find(entry, &[8]).is_none();
         }
         Some(set)

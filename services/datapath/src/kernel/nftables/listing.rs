@@ -20,9 +20,9 @@ pub(super) const GET_CHAIN: u16 = 4;
 const GET_RULE: u16 = 7;
 const GET_ELEMENTS: u16 = 13;
 pub(super) const DORMANT: u32 = 1;
-/// The size of the largest plain set whose elements are counted when a table is verified. Larger
-/// sets are skipped, because the time that the kernel needs to list a set grows quadratically with
-/// its size.
+/// When a table is verified, the elements of a plain set are counted only if it has at most this
+/// many. Larger sets are skipped, because the time that the kernel needs to list a set grows
+/// quadratically with its size.
 const COUNTED_MAX: usize = 1_024;
 
 /// An nftables rule as the kernel listed it, still in netlink encoding.
@@ -74,9 +74,11 @@ impl Nftables {
         Ok(found?.pop())
     }
 
-    /// Returns true if the kernel's table appears to match `table`. It must not be dormant, and
-    /// must have the same number of rules, and the same number of elements in its verdict maps and
-    /// small sets.
+    /// Returns true if the kernel's copy of the table appears to match `table`. This is a quick
+    /// check of three things:
+    /// - The table is not dormant.
+    /// - It has the expected number of rules.
+    /// - Its verdict maps and small sets have the expected numbers of elements.
     pub fn is_intact(&mut self, table: &Table) -> bool {
         let is_counted = |set: &&Set| {
             set.kind == SetKind::Jumps

@@ -3,7 +3,8 @@
 use super::{Nftables, Table, TableId, Transaction, update};
 use crate::model::error::{During, Error};
 
-/// One nftables table, in the network namespace of the thread that first uses this value.
+/// Manages one nftables table. The table is in the network namespace of the thread that first uses
+/// this value.
 #[derive(Debug, Default)]
 pub struct ManagedTable {
     /// The nftables socket. It is kept open, because closing it blocks until the kernel has freed
@@ -23,15 +24,16 @@ impl ManagedTable {
         }
     }
 
-    /// Returns the table as it was last written to the kernel. Returns `None` if the kernel's table
-    /// is unknown: this process has not written it yet, another program has changed it, or a write
-    /// has failed.
+    /// Returns the table as it was last written to the kernel.
+    ///
+    /// Returns `None` if we do not know what the kernel has. That happens before the first write,
+    /// after a failed write, and after `verify` finds that another program has changed the table.
     pub fn written(&self) -> Option<&Table> {
         self.written.as_ref()
     }
 
-    /// Updates the kernel's table to match `wanted`, in one transaction that contains only the
-    /// changes where possible. If `wanted` has no chains, the table is deleted.
+    /// Updates the kernel's table to match `wanted`, in one transaction. Where possible, only the
+    /// differences are written. If `wanted` has no chains, the table is deleted.
     pub fn write(&mut self, wanted: Table) -> Result<(), Error> {
         if self.written() == Some(&wanted) {
             return Ok(());
@@ -43,8 +45,8 @@ impl ManagedTable {
             // An incremental update can fail if another program has changed the table. The whole
             // table is then replaced below.
             Some(changes) => socket.commit(changes).is_ok(),
-            // Skip deleting a table that does not exist. A deletion makes the kernel block even if
-            // there was no table.
+            // Do not try to delete a table that does not exist. The request would block in the
+            // kernel even though there is nothing to delete.
             None => wanted.chains.is_empty() && !socket.has_table(&wanted.id).unwrap_or(false),
         };
         if !is_done {
@@ -69,9 +71,11 @@ impl ManagedTable {
         self.written.is_some()
     }
 
-    /// Reuses the table of an earlier agent process instead of rewriting it, so that its sets keep
-    /// their counters. This works only if it has the same chains as `wanted`, with the same numbers
-    /// of rules. Returns true if the table was reused.
+    /// Tries to reuse the table that an earlier agent process left in the kernel, so that its sets
+    /// keep their counters. Returns true if the table was reused.
+    ///
+    /// The existing table must have the same chains as `wanted`, with the same number of rules in
+    /// each.
     pub fn adopt(&mut self, wanted: &Table) -> Result<bool, Error> {
         let socket = self.socket()?;
         let is_same = socket.is_intact(wanted)
@@ -103,8 +107,8 @@ impl ManagedTable {
         Ok(self.socket.insert(socket))
     }
 
-    /// Takes the socket out, so that the caller can close it. An open socket would keep a pod's
-    /// network namespace alive. The next operation opens a new one.
+    /// Gives up the socket and returns it, so that the caller can close it. An open socket would
+    /// keep a pod's network namespace alive. The next operation opens a new socket.
     pub fn close(&mut self) -> Option<Nftables> {
         self.socket.take()
     }

@@ -10,7 +10,8 @@ use crate::kernel::netlink::Attributes;
 use crate::kernel::octets;
 
 const VERDICT_REGISTER: u32 = 0;
-/// The number of the first 16-byte register. The next two constants are the following ones.
+/// The number of the first 16-byte nftables register. The next two constants are the second and
+/// third.
 const REGISTER: u32 = 1;
 const SECOND_REGISTER: u32 = 2;
 const THIRD_REGISTER: u32 = 3;
@@ -57,8 +58,8 @@ pub enum Step {
     HasRoute,
     /// Looks the field up in the named verdict map, and jumps to the chain found there, if any.
     Dispatch(Field, String),
-    /// Adds a key made of these fields to the named set, and counts the packet under it. The rule
-    /// ends here if the set is full.
+    /// Adds a key made of these fields to the named set, and increments that key's packet counter.
+    /// If the set is full, the rest of the rule is skipped.
     Record(Vec<Field>, String),
     Count,
     AddMark(u32),
@@ -228,8 +229,8 @@ impl Step {
     }
 }
 
-/// Returns expressions that load `fields` into consecutive registers, followed by `user`, which
-/// reads them as a key.
+/// Returns the expressions that load `fields` into consecutive registers, followed by the
+/// expression `user`. That expression reads the registers as one key.
 fn with_key(fields: &[Field], user: Expression) -> Vec<Expression> {
     let loads = fields.iter().scan(FIRST_WORD, |next, field| {
         let register = std::mem::replace(next, *next + field.words());
@@ -264,8 +265,9 @@ fn record(set: &str) -> Expression {
     ("dynset", update.nested(7, counter))
 }
 
-/// Builds the match `meta rtclassid >= 0`, which tests whether a packet has a route. Reading the
-/// route's class ends the rule if there is no route.
+/// Builds the match `meta rtclassid >= 0`, which tests whether a packet has a route. The comparison
+/// itself is always true. But if the packet has no route, reading the route's class fails, and the
+/// rule does not match.
 fn has_route() -> Vec<Expression> {
     let start = || Attributes::new().number(1, REGISTER);
     let at_least = start().number(2, 5).nested(3, data(&[0; 4]));

@@ -90,8 +90,8 @@ pub enum SetKind {
     Ranges,
     /// A verdict map, in which each element jumps to a chain.
     Jumps,
-    /// A small set to which rules add elements and in which they count packets. An element expires
-    /// when it has matched no packet for a while.
+    /// A small set that nftables rules fill at run time, with a packet counter for each element. An
+    /// element expires when it has matched no packet for a while.
     Recent,
     /// Like `Recent`, but with a custom timeout and capacity.
     RecentFor {
@@ -252,8 +252,9 @@ impl Set {
     }
 }
 
-/// Returns the address after `address`, or `None` if it is the highest one. A range without an end
-/// element extends to the highest address.
+/// Returns the address after `address`, for use as the end of a range. Returns `None` if `address`
+/// is the highest one. The range then needs no end element, because it extends to the highest
+/// address by default.
 fn successor(mut address: Vec<u8>) -> Option<Vec<u8>> {
     let at = address.iter().rposition(|byte| *byte != u8::MAX)?;
     address[at] += 1;

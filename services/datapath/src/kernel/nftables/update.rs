@@ -19,7 +19,8 @@ pub fn between(old: &Table, new: &Table) -> Option<Transaction> {
         .map(|chain| (&*chain.name, chain))
         .collect();
     let (id, mut changes) = (&new.id, Transaction::default());
-    // Add chains first, then sets, and then rules, because each may refer to the kinds before it.
+    // Add chains first, then sets, and then rules. The order matters because a set can refer to a
+    // chain, and a rule can refer to both.
     let mut to_fill = Vec::new();
     for chain in &new.chains {
         match old_chains.remove(&*chain.name) {
