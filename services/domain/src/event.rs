@@ -10,8 +10,8 @@ use crate::row::Change;
 use crate::stored::{self, stored};
 use std::sync::Arc;
 
-/// The hash of the whole history up to a revision. It is the BLAKE3 hash of the previous revision's
-/// hash, followed by the canonical bytes of this revision's event group.
+/// The hash of the whole history up to a revision. It is computed with BLAKE3 from two parts: the
+/// previous revision's hash, and the canonical bytes of this revision's event group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Chain(pub [u8; 32]);
 
@@ -73,8 +73,9 @@ pub fn decode_group(bytes: &[u8]) -> Result<EventGroup, stored::Error> {
 // === impl EventGroup ===
 
 impl EventGroup {
-    /// Returns true if this group directly follows the revision `before`. A recovery skips
-    /// revisions, but records which one it follows.
+    /// Returns true if this group directly follows the revision `before`. Normally its revision
+    /// must be one higher. A group that begins a recovery skips revisions, so it records its
+    /// predecessor explicitly.
     pub fn follows(&self, before: Revision) -> bool {
         match self.skipped_after() {
             Some(follows) => follows == before && self.revision > before,

@@ -1,9 +1,9 @@
-//! The ledger's invariants. Each is a pure check with an ID: A for addresses, E for ENIs, and H for
-//! the history.
+//! The ledger's invariants. Each is a pure check, and has an ID that starts with A (addresses), E
+//! (ENIs) or H (history).
 //!
-//! The checks scan the whole ledger, so they are for tests, the simulator and `berthctl check`, and
-//! not for the request path. An invariant about time or about two states takes what it compares as
-//! arguments.
+//! The checks scan the whole ledger, so they are too slow for the request path. They are used by
+//! tests, the simulator and `berthctl check`. Most need only the ledger. Those that compare two
+//! states, or depend on time, take further arguments.
 
 mod accounting;
 mod claims;
@@ -52,11 +52,18 @@ pub struct Invariant {
     pub check: fn(&Ledger) -> Result<(), Violation>,
 }
 
-/// All invariants that can be checked on a single state. The invariants about changes between
-/// states are separate functions: [`nothing_given_out`] (A2), [`steps_allowed`] and
-/// [`given_to_its_own`] (A3), [`released_once`] (A6), [`released_its_own`] (A7), [`handed_over`]
-/// (A10), [`cooled_down`] (A11), [`same_apply`] (A18), [`chain_follows`] (H1, H3) and [`replays`]
-/// (H2).
+/// All invariants that can be checked on a single state of the ledger.
+///
+/// The invariants about changes between states are separate functions:
+/// - [`nothing_given_out`] (A2)
+/// - [`steps_allowed`] and [`given_to_its_own`] (A3)
+/// - [`released_once`] (A6)
+/// - [`released_its_own`] (A7)
+/// - [`handed_over`] (A10)
+/// - [`cooled_down`] (A11)
+/// - [`same_apply`] (A18)
+/// - [`chain_follows`] (H1, H3)
+/// - [`replays`] (H2)
 pub const ALL: &[Invariant] = &[
     Invariant {
         id: "A1",

@@ -35,7 +35,8 @@ stored! {
         DescribeClaim(command: DescribeClaim) = 5 hashed 5,
         /// Registers the node that the following ENIs are attached to.
         RegisterNode(command: RegisterNode) = 6 hashed 6,
-        /// Frees the next ENI's addresses, which were marked as used outside Berth until now.
+        /// Frees the addresses of the ENI that the next step imports. Until now, they were marked
+        /// as used outside Berth.
         NoteForeign(command: NoteForeign) = 7 hashed 7,
         /// Records an existing ENI with all its addresses.
         AdoptEni(command: AdoptEni) = 8 hashed 8,

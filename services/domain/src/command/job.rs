@@ -56,9 +56,9 @@ stored! {
             /// The addresses to remove, with IPv4 first.
             addresses: Vec<IpAddr> = 2,
         } = 4 hashed 2,
-        /// Take a claim's addresses away from a deleted pod whose node has not sent the DEL. The
-        /// addresses are removed from the ENI, or the ENI is deleted if it belongs to that pod
-        /// alone.
+        /// Take a claim's addresses away from a pod that was deleted in Kubernetes, but whose node
+        /// has not sent the DEL. The job removes the addresses from their ENI. If the ENI belongs
+        /// to that pod alone, the job deletes it.
         TakeOver {
             /// The claim whose addresses leave the ENI.
             claim: ClaimId = 1,
@@ -71,20 +71,22 @@ stored! {
         MoveEni {
             /// The ENI that moves.
             eni: EniNumber = 1,
-            /// The generation of the allocation to release, if a deleted pod still has the ENI and
-            /// its node has not sent the DEL. `None` if no pod has the ENI.
+            /// Set if a deleted pod still has the ENI, because its node has not sent the DEL. The
+            /// value is the generation of that pod's allocation, which is then released.
             holder: Option<Generation> = 2,
         } = 40 hashed 40,
         /// Detach an ENI that no pod uses, and keep it with its addresses. Before cluster version
-        /// 10, this works only for a claim's dedicated ENI. Use [`crate::row::NO_NODE`] if the
-        /// ledger shows the ENI as detached, but the cloud has it on some instance.
+        /// 10, this works only for an ENI that is dedicated to one claim.
+        ///
+        /// The ledger may show an ENI as detached although the cloud has it on some instance. In
+        /// that case, start the job for the node [`crate::row::NO_NODE`].
         KeepEni {
             /// The ENI to keep.
             eni: EniNumber,
         } = 41 hashed 41,
-        /// Delete an ENI whose addresses are all unused. Deleting a trunk requires `trunk_too`,
-        /// because pods may need it for their member ENIs. Use [`crate::row::NO_NODE`] for a
-        /// detached ENI.
+        /// Delete an ENI whose addresses are all unused. A trunk ENI is deleted only if `trunk_too`
+        /// is set, because pods may need it for their member ENIs. To delete a detached ENI, start
+        /// the job for the node [`crate::row::NO_NODE`].
         DeleteEni {
             /// The ENI to delete.
             eni: EniNumber = 1,
@@ -143,9 +145,11 @@ stored! {
         Detached = 9 hashed 5,
         /// The ENI no longer exists.
         Deleted = 10 hashed 6,
-        /// The cloud refused the call, and a query after the refusal showed no effect of an earlier
-        /// call of this step either. If the query does show an effect, it is reported as
-        /// [`Report::Created`] or [`Report::Assigned`] instead.
+        /// The cloud refused the call.
+        ///
+        /// An earlier call of the same step might have succeeded, so the cloud is queried after a
+        /// refusal. This report means that the query showed no effect. Otherwise the report is
+        /// [`Report::Created`] or [`Report::Assigned`].
         Refused {
             /// Why the call failed.
             cause: Cause = 1,
@@ -160,8 +164,9 @@ stored! {
 }
 
 stored! {
-    /// Records that something outside Berth has started or stopped using addresses. Only free
-    /// addresses are marked as foreign, and only foreign addresses are freed.
+    /// Records that something outside Berth has started or stopped using addresses. Such addresses
+    /// are called foreign. Entries of `come` are skipped unless they are free, and entries of
+    /// `gone` are skipped unless they are foreign.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct NoteForeign {
         /// The vSwitch that the addresses belong to.

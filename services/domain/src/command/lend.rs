@@ -7,11 +7,12 @@ use crate::stored::stored;
 use std::net::IpAddr;
 
 stored! {
-    /// Lends pre-allocated addresses to a node's agent, or takes them back. It needs an open
+    /// Lends pre-allocated addresses to a node's agent, or takes them back. The agent needs an open
     /// session.
     ///
-    /// Lending is refused with `Taken` if an address is not pre-allocated to this node. A return
-    /// skips addresses that are not lent, or were lent again after the revision in `returned`.
+    /// Lending is refused with `Taken` if an address is not pre-allocated to this node. When the
+    /// agent returns addresses, those that are not lent are skipped. So are those that were lent
+    /// again after the revision in `returned`.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Lend {
         /// The node whose agent borrows or returns the addresses.
@@ -33,9 +34,9 @@ stored! {
         /// The details of the ADD.
         pub bind: Bind = 1,
         /// Set if the agent has already given the addresses to the sandbox, because no leader was
-        /// reachable. The value is the node's wall-clock time at that moment, in ms since 1970.
-        /// These addresses then override any that the ledger has for the interface or keeps for its
-        /// pod.
+        /// reachable. The value is the node's wall-clock time at that moment, in ms since 1970. The
+        /// ledger then accepts these addresses, even if it has others for the interface or a claim
+        /// for the pod.
         ///
         /// If `None`, the agent only offers the addresses.
         pub given_wall_ms: Option<u64> = (flagged 2),

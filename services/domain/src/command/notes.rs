@@ -28,8 +28,8 @@ stored! {
         ReserveAll(reservations: Vec<Reservation> = 1) = 250 hashed 250,
         /// Sets the description, or removes it.
         Describe(description: Option<Description> = 1) = 251 hashed 251,
-        /// Records the address ranges that a CNI network may use, and drops the entries that they
-        /// [replace](NetworkRanges::replaces).
+        /// Records the address ranges that a CNI network may use. Older entries for the same
+        /// network are dropped if the new entry [replaces](NetworkRanges::replaces) them.
         Ranges(network: NetworkRanges) = 252 hashed 252,
         /// Deletes the reservation with exactly this range.
         Unreserve(range: AddressRange) = 2 hashed 2,

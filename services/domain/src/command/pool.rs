@@ -51,8 +51,8 @@ stored! {
 }
 
 stored! {
-    /// Records the security groups of a node's instance. It uses up no revision if they are
-    /// unchanged.
+    /// Records the security groups of a node's instance. If they are unchanged, the command has no
+    /// effect.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetNodeGroups {
         /// The node whose instance has the groups.

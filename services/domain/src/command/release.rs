@@ -20,9 +20,9 @@ pub enum Proof {
     Admin,
     /// The node is confirmed dead.
     NodeDead,
-    /// A DEL from an agent that has verified that the addresses are gone from the pod's network
-    /// namespace, so no waiting period is needed. If the session has ended, it counts as a plain
-    /// `Del`.
+    /// A DEL from an agent, which has verified that the addresses are gone from the pod's network
+    /// namespace. No waiting period is needed. If the agent's session has ended, this counts as a
+    /// plain `Del`.
     LinkGone {
         /// The session of the agent that sent the DEL.
         session: SessionEpoch,
@@ -33,9 +33,11 @@ pub enum Proof {
         /// The session of the agent that sent the report.
         session: SessionEpoch,
     },
-    /// The agent probed the address before its first use, and an unknown host on the link answered,
-    /// so the sandbox never used it. The address is withheld for a while, unless it belongs to a
-    /// claim that existed before the ADD. If the session has ended, this counts as a plain `Del`.
+    /// The agent probed the address before its first use, and an unknown host on the link answered.
+    /// So the sandbox never used the address.
+    ///
+    /// The address is then withheld for a while, unless it belongs to a claim that existed before
+    /// the ADD. If the agent's session has ended, this counts as a plain `Del`.
     Answered {
         /// The session of the agent that sent the probe.
         session: SessionEpoch,
@@ -47,14 +49,14 @@ pub enum Proof {
 }
 
 stored! {
-    /// Releases a pod interface's addresses. A DEL for an unknown interface succeeds too, and
-    /// leaves a tombstone that blocks a delayed ADD.
+    /// Releases a pod interface's addresses. A DEL for an unknown interface succeeds too. It is
+    /// recorded in a tombstone, so that a delayed ADD for that interface is refused.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Release {
         /// The pod interface to release.
         pub key: AttachmentKey = 1,
-        /// The node that sent the release, or 0 if unknown. A DEL from another node than the
-        /// allocation's frees nothing.
+        /// The node that sent the release, or 0 if unknown. A DEL frees nothing if the allocation
+        /// is on a different node.
         pub node: NodeId = 2,
         pub boot: BootId = 3,
         /// The time at which the CNI plugin was invoked, in ms since the node booted. A DEL that
@@ -83,8 +85,8 @@ impl Proof {
         )
     }
 
-    /// Returns true if the release counts as a DEL, which may arrive before its ADD and needs no
-    /// generation.
+    /// Returns true if the release counts as a CNI DEL. Unlike other releases, a DEL needs no
+    /// generation, and may arrive before the ADD that it belongs to.
     pub fn is_a_del(self) -> bool {
         matches!(
             self,

@@ -16,18 +16,22 @@ stored! {
         pub node: NodeId = 1,
         /// The node's boot ID. The command is refused if this is one of its previous boots.
         pub boot: BootId = 2,
-        /// The node's latest session when the request was received, if it had one. A new boot ID is
-        /// refused if another session was opened since. Boot IDs have no order, so a request that
-        /// was delayed across a reboot would otherwise release the addresses of all running pods.
+        /// The node's latest session at the time when the request was received, if it had one. If
+        /// another session was opened since then, a new boot ID is refused.
+        ///
+        /// This is needed because boot IDs have no order. A delayed request from before a reboot
+        /// would look like yet another reboot. That would release the addresses of all running
+        /// pods.
         pub after: Option<SessionEpoch> = 5,
         /// True if the agent can block static addresses when its session is not renewed.
         pub fences: bool = 4,
-        /// The agent confirms that it fences all static addresses in the list that it received at
-        /// this revision (fencing mode `lease`). 0 confirms nothing. Only a revision from the
-        /// current session counts.
+        /// The revision of the latest list of static addresses that the agent has received. The
+        /// agent confirms that it will block all of them if its session expires (fencing mode
+        /// `lease`). A value of 0 confirms nothing, and neither does a revision from before the
+        /// current session.
         pub fenced: Revision = 3,
-        /// True if the agent is stopping, and requests an extended lease that lasts until it has
-        /// restarted.
+        /// True if the agent is stopping, and requests an extended lease. That keeps its pods'
+        /// static addresses from being blocked while it restarts.
         pub long_lease: bool = 6 => late,
     }
 }
@@ -57,8 +61,8 @@ stored! {
 }
 
 stored! {
-    /// Records the addresses and port to which other nodes send packets for a node's pods. It uses
-    /// up no revision if they are unchanged.
+    /// Records the addresses and port to which other nodes send packets for a node's pods. If they
+    /// are unchanged, the command has no effect.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetNodeEndpoint {
         /// The node that is reached at the endpoint.
@@ -69,8 +73,8 @@ stored! {
 }
 
 stored! {
-    /// Records the UID of a node's Kubernetes Node object. It uses up no revision if the UID is
-    /// unchanged.
+    /// Records the UID of a node's Kubernetes Node object. If the UID is unchanged, the command has
+    /// no effect.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetNodeUid {
         /// The node to update.
@@ -93,8 +97,8 @@ stored! {
 }
 
 stored! {
-    /// Changes a node's fencing state, such as the pods that it must block. It uses up no revision
-    /// if nothing changes.
+    /// Changes a node's fencing state, such as the list of pods that the node must block. If
+    /// nothing changes, the ledger's revision does not increase.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetFence {
         /// The node whose row changes.
@@ -118,8 +122,8 @@ stored! {
             /// True if the other nodes must also drop the sandbox's packets.
             by_overlay: bool = 3,
         } = 1 hashed 1,
-        /// Removes the fence of an allocation that has been released. A fence is never removed
-        /// while its allocation exists.
+        /// Removes a released allocation from the list of sandboxes that the node must block.
+        /// Ignored while the allocation still exists.
         Remove(generation: Generation) = 2 hashed 2,
         /// Replaces the list of networks in which other nodes could block this node's pods (fencing
         /// mode `overlay`).

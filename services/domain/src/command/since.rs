@@ -1,8 +1,9 @@
 //! Defines the minimum cluster version of each command. Every new command must be added here.
 //!
-//! A command that sets a newly added field needs the version that introduced the field. Without
-//! that field, it keeps its old encoding and version. So a server never receives a field that it
-//! does not understand, and never applies only a part of a command.
+//! A command that sets a newly added field needs the version that introduced the field. If the
+//! field is not set, the command keeps its old encoding and its old minimum version. This way, a
+//! server never receives a field that it does not understand, and never applies only a part of a
+//! command.
 
 use super::{BindClaim, Command, ImportStep, Note, Plan, Proof, Repair, Report, Vote, Word};
 use crate::id::{ClaimIdentity, ClaimName};
@@ -12,7 +13,8 @@ use crate::version::{
     OWNERS, REHEARSAL, STATIC,
 };
 
-/// Returns the minimum version of a command that needs cloud support only if `of_a_cloud` is true.
+/// Returns the cluster version that introduced cloud support if `of_a_cloud` is true, and the first
+/// version otherwise.
 fn or_cloud(of_a_cloud: bool) -> ClusterVersion {
     match of_a_cloud {
         true => CLOUD,
@@ -193,9 +195,11 @@ impl Command {
         }
     }
 
-    /// Returns the version to mark this command's log entry with, when the cluster is at `current`.
-    /// The entry that raises the version already has the new one, so that a server without support
-    /// for it stops before applying that entry.
+    /// Returns the cluster version to write into this command's log entry, when the cluster is at
+    /// version `current`.
+    ///
+    /// The entry that raises the version already carries the new version. So a server that does not
+    /// support the new version stops before it applies that entry.
     pub fn written_at(&self, current: ClusterVersion) -> ClusterVersion {
         match self {
             Self::SetClusterVersion(set) => current.max(set.to),

@@ -1,5 +1,5 @@
-//! The command that withholds addresses from pods, because the audit has found an unknown host or
-//! pod that uses them.
+//! The command that keeps addresses from being assigned, because the audit has found that an
+//! unknown host or pod uses them.
 
 use crate::id::{NodeId, Revision};
 use crate::stored::stored;
@@ -12,8 +12,8 @@ stored! {
     pub struct Withhold {
         /// The addresses to withhold. They may be in any vSwitches except those of a cloud.
         pub addresses: Vec<IpAddr> = 1,
-        /// The node whose agent returns the addresses if they are lent to it, or
-        /// [`crate::row::NO_NODE`].
+        /// The node whose agent is returning lent addresses with this command, or
+        /// [`crate::row::NO_NODE`]. A lent address is withheld only if it was lent to this node.
         pub returned_by: NodeId = 2,
         /// The latest revision that the returning agent has seen. Addresses that were lent after it
         /// are skipped.

@@ -20,8 +20,8 @@ const NO_TEXT: u32 = u32::MAX;
 /// A flag in a node's hashed `warm_target` which indicates that a pool ID follows. No real target
 /// is that large.
 const IN_A_POOL: u32 = 1 << 31;
-/// A marker that replaces a vSwitch's network kind, and indicates that a cloud ID follows. No
-/// network kind has this number.
+/// A marker that is written instead of a vSwitch's network kind, and means that a cloud ID follows.
+/// No network kind has this number.
 const NAMED: u8 = 2;
 /// A marker before a vSwitch's network kind, which indicates that the fencing mode `lease` was set.
 /// No network kind has this number.
@@ -87,8 +87,9 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes a marker and the byte `variant`. This introduces a newer variant or field in a way
-    /// that cannot be mistaken for the start of a string.
+    /// Writes a marker, followed by the byte `variant`. Use this before a newer variant or field.
+    /// The marker is an impossible string length, so the bytes cannot be mistaken for a string
+    /// field of the older layout.
     pub(crate) fn no_text(&mut self, variant: u8) {
         self.u32(NO_TEXT);
         self.byte(variant);

@@ -88,9 +88,9 @@ fn nodes_conserved(ledger: &Ledger) -> Result<(), Violation> {
     }
 }
 
-/// Checks that no address has leaked (invariant A13). The allocation, node, claim or reported
-/// sandbox that an address is recorded for must exist. An address that is waiting to become free
-/// must be in the expiry queue.
+/// Checks that no address has leaked (invariant A13). If an address is recorded for an allocation,
+/// node, claim or reported sandbox, then that owner must exist. If an address is waiting to become
+/// free, it must be in the expiry queue.
 pub(super) fn nothing_leaks(ledger: &Ledger) -> Result<(), Violation> {
     let queued: BTreeMap<u128, u64> = ledger
         .addresses

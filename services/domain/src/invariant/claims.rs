@@ -108,9 +108,10 @@ fn has_its_template(ledger: &Ledger, claim: &Claim) -> bool {
     })
 }
 
-/// Checks that an ADD got a claim only if it was entitled to it, by its pod name, workload, key or
-/// owning object (invariant A3). `was` is the ledger before the ADD, and `group` has the ADD's
-/// changes.
+/// Checks that an ADD got a claim only if its pod was entitled to that claim (invariant A3).
+/// Depending on the kind of claim, the pod's name, workload, key or owning object must match.
+///
+/// `was` is the ledger before the ADD, and `group` has the ADD's changes.
 pub fn given_to_its_own(was: &Ledger, bind: &Bind, group: &EventGroup) -> Result<(), Violation> {
     for change in &group.changes {
         let Change::Claim {

@@ -64,8 +64,9 @@ fn fits(ledger: &Ledger, eni: &Eni, on_it: &[IpAddr]) -> Result<(), Violation> {
     let Some(node) = ledger.node(eni.node) else {
         return Ok(());
     };
-    // Skip the limit for an ENI from before the last recovery. It may list both the reported pods'
-    // addresses and outdated ones, until the audit removes those.
+    // Do not check the limit for an ENI from before the last recovery. The ledger may list outdated
+    // addresses on it, in addition to those of the reported pods. The audit removes the outdated
+    // ones later.
     let is_exact = ledger
         .recovery()
         .is_none_or(|row| !row.inherits(eni.number));

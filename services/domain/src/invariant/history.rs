@@ -7,8 +7,10 @@ use crate::id::Revision;
 use crate::ledger::Ledger;
 
 /// Checks that the event groups have no gaps, that ledger time never decreases, and that the hash
-/// chain is valid (invariants H1 and H3). `before` is the revision and hash before the first group.
-/// Returns those after the last group.
+/// chain is valid (invariants H1 and H3).
+///
+/// `before` is the revision and hash before the first group. Returns the revision and hash after
+/// the last group.
 pub fn chain_follows(
     before: (Revision, Chain),
     groups: &[EventGroup],

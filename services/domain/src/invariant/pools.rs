@@ -41,8 +41,8 @@ fn in_its_zone(ledger: &Ledger, node: &Node, pool: &NodePool) -> Result<(), Viol
 }
 
 /// Checks that the node's assigned and pre-allocated addresses are on its ENIs. Imported and
-/// recovered allocations are exempt. After a recovery, an ENI may also lack a row until the audit
-/// has adopted it.
+/// recovered allocations are exempt. After a recovery, the ENI need not have a row yet, because the
+/// audit adds missing ENIs later.
 fn on_its_enis(ledger: &Ledger, node: &Node) -> Result<(), Violation> {
     let ours = |eni: &Option<_>| {
         eni.as_ref().is_some_and(|id| {
