@@ -1,5 +1,5 @@
-//! Determines when a logged session began. Firewalls and proxies log a session after it ends, and
-//! by then the pod that opened it may no longer have the address.
+//! Determines when a logged network session began. Firewalls and proxies log a session only after
+//! it has ended. By then, the pod that opened the session may no longer have the address.
 
 use super::calendar::{Calendar, Doubt};
 use super::fields::Field;
@@ -22,8 +22,9 @@ const ROW_COMMAS_MIN: usize = 8;
 /// The message tags of Cisco and Juniper firewalls. Their lines give durations in seconds, and may
 /// have no keys for the source and destination.
 const FIREWALL_TAGS: [&str; 3] = ["%ASA-", "%FTD-", "RT_FLOW"];
-/// Strings that identify the session logs of Cisco, Juniper and FortiGate firewalls. In these logs,
-/// the session ends exactly at the line's timestamp. In other logs it may have ended earlier.
+/// Strings that identify the session logs of Cisco, Juniper and FortiGate firewalls. These
+/// firewalls log a session at the moment it ends, so the line's timestamp is the session's end.
+/// Other logs may be written later.
 const TEARDOWN_MARKS: [&str; 3] = ["Teardown ", "RT_FLOW_SESSION_CLOSE", "srcip="];
 const PALO_ALTO_MARKS: [&str; 1] = [",TRAFFIC,"];
 const TCP_MARKS: [&str; 4] = ["Teardown TCP", "protocol-id=\"6\"", "proto=6 ", ",tcp,"];
@@ -36,13 +37,15 @@ pub struct Span {
     pub start: Option<Start>,
 }
 
-/// The start time of a logged session, set only for recognized log formats. The pod that opened the
-/// session had a connection at that time, which rules out pods that connected later.
+/// The start time of a logged session. It is only set if we recognize the log's format.
+///
+/// It helps to choose among pods that share a node's address. The pod that opened the session must
+/// have had a connection at that time, so pods that connected later are ruled out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Start {
     pub period: Period,
-    /// True if the network connection itself was opened at that time. An HTTP request or a
-    /// firewall's UDP session may start on an existing connection.
+    /// True if the network connection itself was opened at that time. This is not always so: an
+    /// HTTP request, or a firewall's UDP session, may start on a connection that already exists.
     pub is_handshake: bool,
 }
 
@@ -134,8 +137,9 @@ impl<'a> Session<'a> {
 
     fn by_start(&self, logged: Period, calendar: &mut Calendar) -> Option<Span> {
         let key = self.start?;
-        // Require a source and a destination, or at least two addresses. In an application's log, a
-        // start time may belong to a query or some other object.
+        // Use the start time only if the event looks like a network connection. It must have a
+        // source and a destination, or at least two addresses. In an application's log, a start
+        // time may belong to a query or some other object.
         if !self.is_connection() && addresses::hosts(self.event, 2).len() < 2 {
             return None;
         }
@@ -144,8 +148,8 @@ impl<'a> Session<'a> {
         if start.from_ms > logged.until_ms {
             return None;
         }
-        // Return only the period, without a session start. In a flow log the start time is that of
-        // the capture window, and the connection may have begun later.
+        // A start and an end mark a flow log's capture window. The connection may have begun later
+        // than the window. So return the window as the period, but leave `Span::start` unset.
         if let Some(end) = end.filter(|_| self.is_connection()) {
             return Span::before(start.hull(end), 0);
         }
@@ -175,8 +179,9 @@ impl<'a> Session<'a> {
         let is_firewall = self.is_firewall();
         let unit_ns = calendar.duration_unit_ns.or(self.unit_ns);
         let unit_ns = unit_ns.or(is_firewall.then_some(SECOND_NS));
-        // If the duration's unit is not known from the log format, ignore a whole number of
-        // minutes. Such a value is usually a setting, like the length of a ban or a lease.
+        // If we do not know the log's format, ignore a duration that is a whole number of minutes.
+        // Such a round value is usually a setting, like the length of a ban or a lease, and not a
+        // measured time.
         let is_measured = |ms: &u64| unit_ns.is_some() || *ms == 0 || !ms.is_multiple_of(60_000);
         let Some(lasted_ms) = duration_ms(key.value, unit_ns).filter(is_measured) else {
             calendar.doubt(Doubt::UnusedDuration(name(key)));
@@ -203,14 +208,16 @@ impl Span {
         })
     }
 
-    /// Sets the session's start time to the beginning of this span. The start was computed from
-    /// `end`, so it gets the same uncertainty as `end`, plus one second for rounding.
+    /// Sets the session's start time to the beginning of this span.
+    ///
+    /// The start was computed by subtracting a duration from `end`. So it is as imprecise as `end`,
+    /// and we allow one more second on each side for rounding.
     fn with_start(mut self, end: Period, is_handshake: bool) -> Self {
         let from_ms = self.period.from_ms;
         let until_ms = from_ms + (end.until_ms - end.from_ms);
         let period = Period { from_ms, until_ms }.widened(1_000);
-        // Record no start for a session of zero length, because it may be a single dropped packet
-        // of an older connection.
+        // If the session has zero length, record no start. Such a line may describe a single
+        // dropped packet of a connection that began earlier.
         self.start = (from_ms < end.from_ms).then_some(Start {
             period,
             is_handshake,
@@ -287,9 +294,12 @@ fn bracketed_start(event: &[u8], calendar: &mut Calendar) -> Option<Period> {
     calendar.period(times::leading(bracketed)?)
 }
 
-/// Returns how long before its first timestamp the session in a headerless CSV row began. Such
-/// rows, like Palo Alto's, have the session's start in a later cell. Using the difference between
-/// two cells avoids the need for a time zone.
+/// For a CSV row without a header, returns how long before the row's first timestamp its session
+/// began.
+///
+/// In such rows, for example Palo Alto's, the first timestamp is the time of logging, and a later
+/// cell has the session's start. We subtract one from the other, so we do not need to know the time
+/// zone.
 fn row_lag_ms(event: &[u8], columns: &[Field]) -> Option<u64> {
     let has_header = columns.iter().any(|column| !column.name.is_empty());
     if has_header || !event.contains(&b',') || event.starts_with(b"{") {

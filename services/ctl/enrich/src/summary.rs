@@ -41,8 +41,9 @@ impl Summary {
         }
     }
 
-    /// Adds a record to the totals. Returns a note for the user if this is the first record with a
-    /// particular problem. Notes cannot wait for the final summary, because a live log never ends.
+    /// Adds a record to the totals. If this is the first record with a particular problem, returns
+    /// a note for the user. The note must be printed at once, because a live log never reaches the
+    /// final summary.
     pub fn count(
         &mut self,
         record: &Record,

@@ -1,5 +1,5 @@
-//! Detects from its first rows whether a log is a table. Supports CSV and similar formats, AWS flow
-//! logs, Zeek logs and W3C logs.
+//! Examines the first rows of a log to detect whether the log is a table. Supports CSV and similar
+//! formats, AWS flow logs, Zeek logs and W3C logs.
 
 use super::event_time::{Role, role};
 use super::fields::{self, Field};

@@ -44,8 +44,8 @@ pub fn find(text: &[u8]) -> Option<Stamp> {
         .filter(|civil| civil.precision_ms <= 1_000);
     let mut rest = Cursor(text);
     let first = leading_clock.or_else(|| rest.next_dated())?;
-    // Prefer a second timestamp for the same moment if the first has no year or zone. After a
-    // syslog header, a program often repeats the time in full.
+    // If the first timestamp has neither a year nor a zone, look for a second one that denotes the
+    // same moment, and prefer it. Programs often repeat the time in full after the syslog header.
     if !Stamp::Civil(first).has_year()
         && first.zone.is_none()
         && let Some(second) = rest.next_dated()
@@ -235,8 +235,9 @@ impl<'a> Cursor<'a> {
             .or_else(|| Some(2000 + i16::from(self.small().filter(|year| *year >= 10)?)))
     }
 
-    /// Parses an all-numeric date such as `31.01.2026` or `1/31/2026`. A hyphen after the date
-    /// identifies the format of Suricata and Snort, in which the month comes first.
+    /// Parses an all-numeric date such as `31.01.2026` or `1/31/2026`. Suricata and Snort put a
+    /// hyphen between the date and the time, as in `01/02/2026-14:02`. In that format, the month
+    /// comes first.
     fn numbers(&mut self) -> Option<Day> {
         let first = self.small()?;
         let separator = self.one_of(b"/.-")?;
@@ -321,8 +322,8 @@ impl<'a> Cursor<'a> {
     }
 
     /// Parses the fractional part of a second, and returns its value and its precision in
-    /// milliseconds. A comma is not taken as a decimal mark if it looks like the start of the next
-    /// column.
+    /// milliseconds. A comma can be a decimal mark or a CSV delimiter. If the digits after it look
+    /// like the next column, we read no fraction.
     fn fraction(&mut self) -> (u64, u64) {
         let fraction = self.attempt(|ahead| {
             let mark = ahead.one_of(b".,")?;
@@ -336,8 +337,8 @@ impl<'a> Cursor<'a> {
         fraction.unwrap_or((0, 1_000))
     }
 
-    /// Reads a word, including any hyphens, underscores and dots. This keeps host names such as
-    /// `pm-1` and `WEST-FW` from being mistaken for "PM" or a time zone.
+    /// Reads a word, including any hyphens, underscores and dots. Reading the whole word prevents
+    /// two mistakes: taking the host name `pm-1` for "PM", and taking `WEST-FW` for a time zone.
     fn word(&mut self) -> &'a [u8] {
         self.run(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(byte))
     }

@@ -52,8 +52,8 @@ only a CIDR becomes a subnet:
 Exports from NetBox, Infoblox, phpIPAM and AWS work too, as does the -o csv output of `vswitch list`, `reservation list` and `claim list`.
 Either all rows of all files are imported, or none. Nothing is deleted, and a second run changes nothing.";
 
-/// The ranges in one `--within` value. The alias is needed because clap would interpret
-/// `Vec<Vec<_>>` as groups of values.
+/// The ranges in one `--within` value. The option's type would otherwise be `Vec<Vec<_>>`, which
+/// clap interprets as groups of values. The alias hides the inner `Vec` from clap.
 type Ranges = Vec<AddressRange>;
 
 /// Import subnets, reservations and fixed addresses from CSV files and Excel workbooks
@@ -67,8 +67,8 @@ pub struct Csv {
     /// Change nothing; show what would happen, and which rows would be refused and why
     #[arg(long)]
     dry_run: bool,
-    /// Read the column with this header as a field, such as cidr, address, owner, pod, description,
-    /// tags.KEY or ignore; may be repeated
+    /// Say which field the column with this header contains, such as cidr, address, owner, pod,
+    /// description, tags.KEY or ignore; may be repeated
     #[arg(long = "column", value_name = "HEADER=FIELD", value_parser = Mapping::parse)]
     columns: Vec<Mapping>,
     /// Read only this sheet of a workbook; may be repeated [default: all visible sheets]
@@ -83,8 +83,8 @@ pub struct Csv {
     /// The owner for new reservations whose CSV row names no owner
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
-    /// Leave an address free if its row has nothing else [default: only if the sheet lists its
-    /// whole subnet]
+    /// Do not reserve an address whose row contains nothing but the address [default: skip such
+    /// rows only if the sheet lists its whole subnet]
     #[arg(long)]
     skip_bare_rows: bool,
     /// The Kubernetes cluster for claims whose CSV row names no cluster
@@ -108,9 +108,11 @@ fn encoding(name: &str) -> Result<&'static Encoding, String> {
     Encoding::for_label_no_replacement(name.as_bytes()).ok_or_else(unknown)
 }
 
-/// If the server rejected the import as too large, replaces its advice with a hint to use
-/// `--within`. This can happen despite the local size check, because the server limits the Raft log
-/// entry, which can be larger than the request.
+/// If the server rejected the import as too large, replaces the server's advice with a hint to use
+/// `--within`.
+///
+/// berthctl has already checked the size of the request. But the server limits the size of the Raft
+/// log entry, which can be larger than the request.
 fn with_filter_hint(error: berth_client::Error) -> Error {
     let refusal = error.refusal().filter(|one| one.field == "rows");
     match refusal.and_then(|one| one.message.split_once("; split ")) {

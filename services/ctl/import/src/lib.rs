@@ -1,7 +1,20 @@
-//! Implements `berthctl import`, which takes over addresses that another plugin or tool has
-//! assigned.
+//! This crate implements `berthctl import`. The command takes over addresses that another tool has
+//! assigned, so that Berth does not give them to other pods. It reads spreadsheets, the records of
+//! host-local, Whereabouts and Terway, or the addresses of running pods.
+//!
+//! Each source has its own module. Read `pods.rs` first, which is the simplest one. It uses the
+//! modules that the imports from Kubernetes share:
+//!
+//! 1. `kubernetes_objects` reads objects with kubectl.
+//! 2. `plan` describes what to import.
+//! 3. `ledger` compares that plan with what the servers already have, and sends it to them.
+//! 4. `report` displays the result.
+//!
+//! The crate knows nothing of berthctl's other commands, or of how the servers store the ledger. It
+//! changes the ledger only through the servers' API.
 
-// The standard macros panic when their reader goes away; see berth_conventions::output.
+// `println!` and `eprintln!` panic if the output pipe is closed. Use `berth_conventions::output`
+// instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod csv;
@@ -48,8 +61,9 @@ pub struct Options {
 // === impl Command ===
 
 impl Command {
-    /// Runs a dry run that needs no Berth server, for use before Berth is installed. Returns `None`
-    /// if the command is not a dry run that supports this.
+    /// Runs the import as a dry run without contacting a Berth server, so that users can try it
+    /// before Berth is installed. Returns `None` unless the command is `import whereabouts` or
+    /// `import pods` with `--dry-run`.
     pub fn audit(&self) -> Option<Result<Box<dyn Document>, Error>> {
         match self {
             Self::Whereabouts(command) if command.options.dry_run => Some(command.audit(None)),

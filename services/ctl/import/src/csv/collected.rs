@@ -20,8 +20,8 @@ use crate::report::csv::Row;
 
 /// The maximum size of an import request that the servers accept.
 pub(super) const REQUEST_BYTES_MAX: usize = 896 * 1024;
-/// The maximum size of the import report in memory. Unlike the request, the report also contains
-/// the skipped and refused rows.
+/// The maximum size of the import report in memory. The report needs its own limit, because it also
+/// contains the skipped and refused rows, which are not in the request.
 const REPORT_BYTES_MAX: usize = 32 << 20;
 /// The maximum length of a reservation's owner, and of its comment.
 const TEXT_BYTES_MAX: usize = 256;
@@ -30,8 +30,8 @@ pub(super) const SPLIT: &str = "nothing was imported; filter the rows with --wit
 /// The rows that have been read from all files so far.
 #[derive(Default)]
 pub(super) struct Collected {
-    /// Each report row with the object that it describes. The object is `None` if the row was
-    /// refused or was merged into another row.
+    /// Each row of the report, with the subnet, reservation or claim that it describes. That object
+    /// is `None` if the row was refused or was merged into another row.
     rows: Vec<(Row, Option<Entry>)>,
     pub notes: Vec<String>,
     within: Within,
@@ -135,9 +135,9 @@ impl Collected {
         Ok(())
     }
 
-    /// Records the addresses that appeared in any cell read so far, for the later warning about
-    /// unreserved addresses. `places` caches the description of each column that has contained an
-    /// address.
+    /// Records every address that has appeared in a cell of `sheet` so far. We later warn about
+    /// those that the import does not reserve. `places` caches the text that names each column in
+    /// such a warning.
     fn add_mentions(
         &mut self,
         file: &str,
@@ -237,8 +237,8 @@ impl Collected {
         let key = format!("{} {is_implied} {}", row.kind, row.name);
         let place = *self.firsts.entry(key).or_insert(self.rows.len());
         let Some((first_row, Some(first))) = self.rows.get_mut(place) else {
-            // Do not count a subnet that is only inferred from an address row, because it may never
-            // be sent.
+            // An address row can imply a subnet. Do not count such a subnet towards the size of the
+            // request, because it may never be sent.
             if !is_implied {
                 self.request_bytes += entry.size_bytes();
             }
@@ -307,8 +307,7 @@ impl Collected {
     }
 }
 
-/// Parses one row. An outer error aborts the whole file, while an inner error refuses only this
-/// row.
+/// Parses one row. The outer `Err` aborts the whole file. The inner `Err` refuses only this row.
 fn read_row(
     sheet: &mut Sheet<impl Read>,
     reader: &mut Reader,

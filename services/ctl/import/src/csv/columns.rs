@@ -78,8 +78,8 @@ const NAMES: &[(Column, &str)] = &[
     (Column::CloudId, "cloudid"),
     (Column::Fencing, "fencing"),
     (Column::AutoAssign, "autoassign"),
-    // Recognize these columns only with the `outside` prefix, because "Interface" or "Announce"
-    // means something else in other tools' exports.
+    // Recognize these columns only if their header starts with `outside`, as in Berth's own export.
+    // In other tools' exports, a plain "Interface" or "Announce" means something else.
     (Column::Masquerade, "outsidemasquerade"),
     (Column::MasqueradeExempt, "outsidemasqueradeexempt"),
     (Column::Announce, "outsideannounce"),
@@ -119,8 +119,8 @@ const NAMES: &[(Column, &str)] = &[
     ),
 ];
 
-/// Fallback headers for some fields. They are used only if no other column of the file has one of
-/// the headers in `NAMES` for the same field.
+/// Fallback headers for some fields. A fallback header counts only if the file has no column with
+/// the field's usual header from `NAMES`.
 const OTHER_NAMES: &[(Column, &str)] = &[
     (Column::Cidr, "cidrblock"),
     (Column::Ipv6Cidr, "ipv6cidrblock"),
@@ -230,8 +230,9 @@ pub(super) fn header(
             Column::Unknown => named(OTHER_NAMES, &one.text)
                 .filter(|column| !present.contains(column))
                 .unwrap_or(Column::Unknown),
-            // These fields can come from several columns at once. For any other field, a column
-            // mapped with `--column` replaces the column that has the usual header.
+            // The fields listed here can come from several columns at once. Any other field comes
+            // from only one column. If the user mapped a column to such a field with `--column`,
+            // ignore the column with the field's usual header.
             Column::Description
             | Column::Host
             | Column::Tag
@@ -283,8 +284,8 @@ impl Heading {
             "ipv6cidrblock",
             "ipv6cidrblockassociationset",
         ];
-        // Check the length first. This runs for every row, so it must not normalize a huge header
-        // each time.
+        // Check the length first. This function runs for every row, and normalizing a huge header
+        // each time would be slow.
         self.mapped_to.is_none()
             && self.text.len() <= 64
             && names.contains(&letters(&self.text).as_str())

@@ -1,5 +1,8 @@
-//! Warns about values in a row that differ from the settings of its subnet. They are not errors,
-//! because earlier releases ignored these columns, and files that worked then must still import.
+//! Warns if an imported row gives a zone, gateway or other setting that differs from what its
+//! subnet has.
+//!
+//! These are warnings rather than errors. Earlier releases ignored such columns, and files that
+//! worked then must still import.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,8 +13,10 @@ use super::entry::Entry;
 use super::prefixes::{Rows, existing_spans, span, spans};
 use crate::report::csv::Row;
 
-/// Drops the AWS-specific settings (such as the zone and the reserved addresses) from each subnet
-/// row that conflicts with an existing subnet. Returns a warning for each such row.
+/// Lets existing subnets keep their settings if an AWS export disagrees with them.
+///
+/// A subnet row from AWS brings a zone and AWS's reserved addresses. If these differ from the
+/// existing subnet, we drop them from the row. Returns a warning for each such row.
 pub(super) fn keep_existing(rows: &mut Rows, existing: &[v1::VSwitch]) -> Vec<String> {
     let by_prefix: HashMap<_, _> = existing
         .iter()
@@ -63,8 +68,8 @@ fn aws_difference(
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-/// Maps each combination of CIDR, gateway and zone found in address rows to the first row that
-/// contains it.
+/// The subnet settings that rows of single addresses give. Maps each combination of CIDR, gateway
+/// and zone to the first row that contains it.
 #[derive(Default)]
 pub(super) struct ImpliedValues(BTreeMap<[String; 3], String>);
 
@@ -86,8 +91,8 @@ impl ImpliedValues {
         bytes
     }
 
-    /// Returns a warning for each gateway or zone in an address row that differs from the one that
-    /// its subnet will have.
+    /// Returns a warning for each address row whose gateway or zone differs from what its subnet
+    /// will have after the import.
     pub fn warnings(&self, rows: &Rows, existing: &[v1::VSwitch]) -> Vec<String> {
         let new = rows
             .iter()
