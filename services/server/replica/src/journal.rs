@@ -1,14 +1,15 @@
 //! The journal packs the commands of all actors into raft entries, and returns each command's
 //! outcome to its proposer.
 //!
-//! Commands are committed in groups: all that are in the journal's mailbox go into one entry. While
-//! [`state::ENTRIES_MAX`] entries are in flight, further commands wait, which makes the next entry
-//! larger. Outcomes are matched by the process's boot UUID and the batch number, never by log
-//! index.
+//! Commands are committed in batches: all commands in the journal's mailbox go into one entry.
+//! While [`state::ENTRIES_MAX`] entries are in flight, further commands wait, which makes the next
+//! entry larger. The journal recognizes its own entries by the process's boot UUID and the batch
+//! number, never by log index.
 //!
 //! Entries reach the log in batch order, so commands are decided in the order in which they were
-//! proposed. If raft rejects an entry for now, later entries wait for its retry. If a later entry
-//! has already been passed to raft, the rejected entry's commands fail instead.
+//! proposed. If raft temporarily rejects an entry, later entries wait until it has been retried.
+//! But if a later entry has already been passed to raft, a retry would break the order. The
+//! rejected entry's commands then fail instead.
 
 mod clock;
 pub(crate) mod state;
@@ -33,7 +34,8 @@ use bytes::Bytes;
 use state::JournalState;
 use std::fmt;
 
-/// How long the journal waits before it proposes an entry again that raft could not accept.
+/// If raft could not accept an entry, the journal waits this long before it proposes the entry
+/// again.
 const OFFER_AGAIN_AFTER_MS: u64 = 5;
 
 /// A function that passes an encoded entry to raft. It returns false if raft's inbox is full.
@@ -48,7 +50,8 @@ pub struct Journal {
     offer: Offer,
     wall: WallClock,
     flush_is_due: bool,
-    /// The batch that raft could not accept, if any. It is proposed again before any later batch.
+    /// The batch that raft could not accept, if any. It is proposed again before any later batch is
+    /// proposed.
     held: Option<u64>,
 }
 
@@ -81,7 +84,8 @@ pub struct Settle(pub Vec<Settled>);
 #[derive(Debug)]
 pub enum Settled {
     Applied {
-        /// The boot UUID of the leader process that proposed the entry.
+        /// Identifies the leader process that proposed the entry. It is a UUID that the process
+        /// generated when it started.
         leader_boot: [u8; 16],
         batch: u64,
         /// The entry's index in the raft log.

@@ -19,13 +19,13 @@ pub enum Planted {
     /// A read that should be linearizable is answered from the replica's local state, which may be
     /// stale.
     StaleRead,
-    /// An address that was set aside for an ADD is not returned to the free pool when the journal
-    /// rejects the ADD's command.
+    /// If the journal rejects an ADD's command, the address that was set aside for that ADD is not
+    /// returned to the free pool.
     PromiseKept,
-    /// An ADD from an earlier boot of a node is accepted even after a newer boot has made a
-    /// request.
+    /// An ADD from before a node's reboot is accepted, even if the node has already sent a request
+    /// since the reboot.
     OldBootsHeard,
-    /// A static address that has no pod is never placed on an ENI.
+    /// A static address that no pod currently uses is never assigned to an ENI.
     NeverParked,
     /// A follower acknowledges log entries before they are durable on its disk.
     AcknowledgeEarly,
@@ -37,8 +37,8 @@ pub enum Planted {
     /// A leader treats entries as committed once they are on its own disk, without waiting for a
     /// quorum.
     CommitAlone,
-    /// Raft messages with a member's id are accepted even if they come from a different data
-    /// directory than the registered one.
+    /// A member's raft messages are accepted even if the sender uses a different data directory
+    /// from the one that the member is registered with.
     TrustAnyStore,
     /// A member keeps running although its disk has lost entries that it once acknowledged.
     IgnoreRollback,
@@ -57,36 +57,36 @@ pub enum Planted {
     /// After a recovery, the ledger assigns addresses before the nodes have reported their running
     /// pods.
     GrantsAfterRestore,
-    /// A leader that lacks the operator's reports does not notify nodes when an address allowed by
-    /// their NetworkPolicies has been released.
+    /// An address that a node's NetworkPolicies allow is released, but the leader does not tell the
+    /// node. This happens while the leader has no reports from the operator.
     ReleasedKeepsRights,
-    /// A node's actor is not notified of addresses on its ENIs that are in the cooling period
-    /// before reuse.
+    /// A node's actor is not told about recently released addresses that are still on its ENIs
+    /// while they wait to be reused.
     RestsUnheard,
     /// A leader acknowledges the renewal of a session without confirming its leadership with a
     /// quorum.
     RenewedAlone,
-    /// A deleted Node object counts as proof that its pods are gone, although the node's agent is
-    /// still running and has not blocked them.
+    /// When a Node object is deleted, its pods are assumed to be gone. The bug is that this happens
+    /// even if the node's agent is still running and has not blocked their traffic.
     AgentOverruled,
-    /// Fencing through the overlay network moves an address before the other nodes have confirmed
-    /// the fence.
+    /// When an unreachable node is cut off from the overlay network (fenced), its addresses are
+    /// moved to other pods too early. The other nodes have not yet confirmed that they block it.
     FenceUnconfirmed,
-    /// Fencing through the overlay network ignores probes, and treats any node whose agent and
-    /// kubelet do not report as powered off.
+    /// A node is cut off from the overlay network (fenced) as soon as its agent and kubelet stop
+    /// reporting. It is assumed to be powered off, even if it still answers probes.
     ProbesIgnored,
-    /// A deleted or tainted Node object counts as proof that its pods are gone, although the
+    /// When a Node object is deleted or tainted, its pods are assumed to be gone, even if the
     /// machine still answers probes.
     HungNodeBelieved,
     /// Any pod that names a VM instance as its owner is accepted as the target of a live migration.
     MigrationUnproven,
     /// After a live migration, the address stays with the sandbox that the VM has left.
     GuestNotFollowed,
-    /// A new leader frees addresses that were withheld because something else uses them, without
-    /// waiting for the nodes' reports.
+    /// Addresses that some other host uses are withheld from pods. With this bug, a new leader
+    /// frees them without waiting for the nodes to report whether they are still in use.
     WithheldForgotten,
-    /// The servers accept a node's calls even if the node has already seen a newer or different
-    /// ledger.
+    /// The servers accept a node's calls even if the node has already seen a newer ledger, or a
+    /// different one.
     PositionIgnored,
     /// Not a bug: makes the server act as a later release that supports one more cluster version,
     /// so that tests can rehearse an upgrade.

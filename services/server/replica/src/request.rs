@@ -85,8 +85,8 @@ pub struct Allocate {
     pub deadline_ms: u64,
     /// The session of the node's agent, or `None` if `berth-cni` calls the server directly.
     pub session: Option<SessionEpoch>,
-    /// The addresses that the agent has set aside for this ADD, one per family, from those lent to
-    /// its node. Empty if it offers none.
+    /// The addresses that the node's agent proposes for this ADD, one per family. The agent takes
+    /// them from the addresses that the servers have lent to its node. Empty if it proposes none.
     pub offered: Vec<IpAddr>,
     /// The pod's `berth.io/` annotations, if the container runtime passes them to the plugin.
     pub annotations: Option<BTreeMap<String, String>>,
@@ -121,8 +121,8 @@ pub struct Allocated {
     pub vswitch: Arc<VSwitch>,
     /// The name of the claim, if the addresses are static.
     pub claim: Option<ClaimName>,
-    /// A counter that grows each time the claim's address passes to a new pod, or 0 if there is
-    /// none.
+    /// Counts how often the static address has passed to a new pod. It is 0 if the address is not
+    /// static.
     pub handover: u32,
     /// True if this call created the allocation, and false if it repeated an earlier ADD.
     pub created: bool,
@@ -155,15 +155,15 @@ pub struct Release {
     pub generation: Option<Generation>,
     /// How much longer the caller will wait for the answer, in milliseconds.
     pub deadline_ms: u64,
-    /// Set to the agent's session if the agent has confirmed that the addresses are gone from the
-    /// pod's network namespace.
+    /// Set if the node's agent has confirmed that the addresses are gone from the pod's network
+    /// namespace. The value identifies the agent's session with the servers.
     pub link_gone: Option<SessionEpoch>,
-    /// Set if the agent returns the address unused because another host already has it. Holds the
-    /// agent's session and that host.
+    /// Set if the agent gives the address back because another host on the network already uses it.
+    /// The value holds the agent's session and that host.
     pub stranger: Option<(SessionEpoch, Stranger)>,
 }
 
-/// A host unknown to Berth that was found using an address that Berth had just assigned.
+/// A host that Berth does not know, and that already uses an address which Berth has just assigned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stranger {
     pub address: IpAddr,
@@ -229,8 +229,9 @@ pub fn proposal(
 // === impl Allocate ===
 
 impl Allocate {
-    /// Returns a hash of the request's parameters. A repeated ADD with a different hash is refused.
-    /// The hashed layout must never change, because the hash is stored with the allocation.
+    /// Returns a hash of the request's parameters. A repeated ADD is refused if its hash differs
+    /// from the first ADD's. The way the hash is computed must never change, because it is stored
+    /// with the allocation.
     pub fn parameters(&self) -> [u8; 16] {
         let mut digest = blake3::Hasher::new();
         let vswitch = self.vswitch.as_ref().map_or(&[][..], VSwitchName::as_bytes);

@@ -1,5 +1,6 @@
-//! The history's writer thread. It encodes and appends event groups, commits them periodically,
-//! stores the groups fetched for gaps, and applies retention.
+//! The history's writer thread. It encodes and appends new events, and commits them periodically.
+//! It also stores the events that were fetched from other replicas, and deletes events that exceed
+//! the age or size limit.
 
 use super::feeder::{Feeder, Message};
 use super::fetcher::{self, Batch, Source};
@@ -16,10 +17,11 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// How long appended events may stay uncommitted if no caller waits for them. Commits are kept
-/// rare, because each is a disk sync that competes with the raft log's.
+/// rare, because each one syncs the disk, and so slows down the syncs of the raft log.
 const COMMIT_EVERY: Duration = Duration::from_millis(100);
-/// How long appended events may stay uncommitted while a caller waits for them. It is not zero,
-/// because a watch is always waiting, and must not cause one disk sync per log entry.
+/// How long appended events may stay uncommitted while a caller waits for them. It is not zero
+/// because a watch is always waiting. With no delay, a single watch would cause one disk sync per
+/// log entry.
 const COMMIT_AWAITED_EVERY: Duration = Duration::from_millis(5);
 /// The number of pending records that triggers a commit without further delay. That many take one
 /// or two MiB.
@@ -54,14 +56,14 @@ struct Work {
     /// committed.
     since: Option<Instant>,
     gaps: Option<Sender<Gap>>,
-    /// True while a request for missing history is outstanding at the fetching thread. A second
-    /// request would fetch the same groups twice.
+    /// True while the fetching thread is working on a request for missing history. No second
+    /// request is sent meanwhile, because it would fetch the same events again.
     is_fetching: bool,
     retention: Retention,
     /// The time of the last check for history to delete.
     looked: Instant,
-    /// The timestamp of the last event group, used to detect a clock that goes backwards. It starts
-    /// at the maximum, so that the first group always counts as a possible clock jump.
+    /// The timestamp of the most recent events, used to detect a clock that goes backwards. It
+    /// starts at `u64::MAX`, so that the first events always count as a possible clock jump.
     wall_ms: u64,
 }
 
@@ -188,8 +190,8 @@ impl Work {
     fn take(&mut self, message: Message) -> Result<(), Error> {
         match message {
             Message::Applied { index, groups } => {
-                // Do not encode groups that are already stored, which a replay after a restart
-                // produces again. The store only compares their hashes.
+                // After a restart, replaying the log produces events that are already stored. Do
+                // not encode those again, because the store only compares their hashes.
                 let through = self.store.through().revision;
                 let needed = |group: &EventGroup| match group.revision.0 <= through {
                     true => bare(index, group),
@@ -216,8 +218,9 @@ impl Work {
         Ok(())
     }
 
-    /// If a recovery skipped revision numbers just before `group`, records them as never used.
-    /// During a replay after a restart, the store may have recorded that already.
+    /// A disaster recovery skips some revision numbers. If it did so just before `group`, this
+    /// records those numbers as never used. When the log is replayed after a restart, the store may
+    /// have recorded that already.
     fn skip_before(&mut self, group: &EventGroup) -> Result<(), Error> {
         if let Some(last) = group.skipped_after()
             && self.store.commit()?.revision == last.0
@@ -227,8 +230,9 @@ impl Work {
         Ok(())
     }
 
-    /// Handles an installed snapshot. The revisions that it covers and this history lacks become a
-    /// gap, which is then fetched from another replica.
+    /// Handles a snapshot that this replica has installed. A snapshot contains no events, so the
+    /// history now lacks the revisions up to the snapshot. They are recorded as a gap, and then
+    /// fetched from another replica.
     fn restored(&mut self, place: Place) -> Result<(), Error> {
         self.store.commit()?;
         if self.store.through().revision >= place.revision.0 {
@@ -251,8 +255,8 @@ impl Work {
     fn fetched(&mut self, batch: Batch) -> Result<(), Error> {
         let mut first = batch.first;
         if first < batch.oldest {
-            // No replica has the revisions before `oldest` any more. Treat them as deleted by
-            // retention, instead of as missing.
+            // No replica has the revisions before `oldest` any more. Treat them as deleted for
+            // their age, so that we stop trying to fetch them.
             first = batch.oldest.min(self.store.through().revision + 1);
             tracing::info!(
                 first,
@@ -347,9 +351,10 @@ pub(super) fn bare(index: u64, group: &EventGroup) -> Record {
     }
 }
 
-/// Lowers the current thread's priority, so that the threads that serve requests run first. It
-/// keeps about a third of a normal CPU share, because the server refuses new work if the history
-/// falls far behind.
+/// Lowers the current thread's priority, so that the threads that serve requests run first.
+///
+/// The thread still gets about a third of a normal share of CPU time. It must not be starved,
+/// because the server refuses new work if the history falls far behind.
 pub(super) fn give_way() {
     if let Err(error) = rustix::process::nice(NICE) {
         tracing::debug!(%error, "the history's thread keeps its priority");

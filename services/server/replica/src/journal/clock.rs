@@ -1,9 +1,11 @@
 //! Ledger time is the cluster's internal clock, on which every expiry is based. It may run behind
 //! real time, but never ahead of it.
 
-/// The leader's source of ledger time during one term. It adds the elapsed monotonic time to the
-/// ledger time at which the term's first entry was applied. Time that passes during a leader change
-/// is not counted.
+/// The leader's source of ledger time, the cluster's internal clock, during one raft term.
+///
+/// The clock starts from the ledger's time when the term's first entry is applied, and then
+/// advances with the monotonic clock. The time that passes during a leader change is therefore not
+/// counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LedgerClock {
     base_ms: u64,

@@ -22,8 +22,8 @@ pub(crate) const COMMANDS_MAX: usize = 512;
 /// The target size limit for a raft entry. It is half of what raft accepts, so the estimates of
 /// command sizes need not be exact.
 const ENTRY_BYTES_ABOUT: usize = 512 * 1024;
-/// The assumed encoded size of a command, which few exceed. [`weight`] adds to it for commands that
-/// contain lists.
+/// The assumed size of an encoded command. Few commands are larger. For commands that contain
+/// lists, [`weight`] adds an estimate for the list.
 const COMMAND_BYTES_ABOUT: usize = 512;
 /// The most raft entries in flight at once: one being synced and sent, and one being packed or
 /// applied. Allowing more would only make each entry smaller.
@@ -31,8 +31,8 @@ pub(crate) const ENTRIES_MAX: usize = 2;
 /// The most commands that may wait in the journal's queue, which is about one second of work at
 /// full speed. Further commands fail with `Busy`.
 pub(crate) const QUEUE_MAX: usize = 16_384;
-/// The most times that an entry is proposed, 5 ms apart, while raft cannot accept it. After that,
-/// its commands fail with `Busy`.
+/// How many times the journal proposes an entry that raft cannot accept. The attempts are 5 ms
+/// apart. After the last one, the entry's commands fail with `Busy`.
 const OFFERS_MAX: u32 = 200;
 /// The retry delay suggested to a caller whose command failed with `Busy`.
 const RETRY_AFTER_MS: u64 = 50;
@@ -189,8 +189,8 @@ impl JournalState {
         if let Some(step) = self.steps.read(now_ms, wall_ms)
             && version >= LOSSES
         {
-            // Record the clock jump as the entry's first command. Its revision then separates the
-            // events dated by the old clock from those dated by the new one.
+            // Record the clock jump as the entry's first command. Events before that command's
+            // revision were then dated by the old clock, and later events by the new one.
             let principal = Principal::new("berthd/clock").expect("plain"); // fixed text within the limit
             self.queue.push_front(Propose {
                 proposal: proposal(&principal, None, None, Command::NoteClockStep(step)),
@@ -316,8 +316,8 @@ impl JournalState {
     }
 }
 
-/// Returns a refusal if the command needs a higher cluster version than the current one, because
-/// some member might then be unable to apply it.
+/// Returns a refusal if the command needs a higher cluster version than the current one. Some
+/// member might still run a release that cannot apply such a command.
 fn untimely(proposal: &Proposal, current: ClusterVersion) -> Option<Refusal> {
     let needed = proposal.command.since();
     (needed > current).then(|| Refusal::VersionTooLow {
@@ -392,8 +392,9 @@ fn busy() -> Failure {
     }
 }
 
-/// Returns the failure for a command that had no effect because raft did not accept its entry,
-/// either after all retries or while a later entry was already in flight.
+/// Returns the failure for a command whose entry raft did not accept, so that the command had no
+/// effect. Either all retries failed, or the entry could not be retried because a later one was
+/// already in flight.
 pub(super) fn passed() -> Failure {
     Failure::Busy {
         what: "raft replication to the other servers cannot accept more changes yet",

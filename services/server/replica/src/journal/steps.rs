@@ -1,5 +1,6 @@
-//! Detects jumps of the wall clock that timestamps the log entries. The leader must do this as it
-//! happens, because afterwards a forward jump looks the same as a period without a leader.
+//! Detects jumps of the wall clock that timestamps the log entries. The leader must notice a jump
+//! when it happens. Afterwards, a forward jump would look the same as a period in which there was
+//! no leader.
 
 use berth_domain::CLOCKS_DIFFER_MS;
 use berth_domain::id::Revision;
@@ -13,8 +14,10 @@ pub struct StepDetector {
     /// The last reading of the wall clock. Initially, it is the time that the previous leader last
     /// wrote to the ledger.
     wall_ms: u64,
-    /// The monotonic time of the last wall-clock reading. `since_ms` is the monotonic time of the
-    /// last jump, or of the term's first reading.
+    /// The monotonic time at which the wall clock was last read.
+    ///
+    /// The next field, `since_ms`, is the monotonic time of the last jump. If there was no jump, it
+    /// is the time of the term's first reading.
     read_at_ms: Option<u64>,
     since_ms: u64,
 }

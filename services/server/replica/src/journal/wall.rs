@@ -1,16 +1,19 @@
-//! The clock that timestamps the history. It follows the wall clock, but accepts a backward jump
-//! only after the new time has persisted for up to ten minutes.
+//! The clock that timestamps the history. It follows the wall clock, but waits for up to ten
+//! minutes before it accepts a backward jump.
 //!
 //! A jump may either break the clock or correct it, and there is no way to tell at once. A forward
-//! jump is followed immediately: if it is wrong, only the events until its correction are dated too
-//! late. Following a wrong backward jump would date new events before much older ones. So after a
-//! backward jump, the old time continues by the monotonic clock, until the new time has lasted as
-//! long as the old one had, or ten minutes.
+//! jump is followed immediately. If it was wrong, only the events until the clock is corrected get
+//! times that are too late.
+//!
+//! Following a wrong backward jump would be worse, because new events would be dated before much
+//! older ones. So after a backward jump, the old time keeps running, driven by the monotonic clock.
+//! The new time is accepted once it has lasted as long as the old one did, or after ten minutes at
+//! most.
 
 /// The largest change of the wall clock that does not count as a jump. Routine adjustments, such as
 /// those over NTP, are smaller.
 const STEP_MS: i64 = 1_000;
-/// How long a new clock setting must persist before it is always accepted as correct.
+/// A new setting of the wall clock is always accepted as correct once it has lasted this long.
 const PATIENCE_MS: u64 = 600_000;
 
 /// A wall clock that ignores a backward jump until the new time has persisted for a while.
@@ -33,9 +36,11 @@ struct Lasting {
 // === impl SteadyClock ===
 
 impl SteadyClock {
-    /// Returns the time to record, in milliseconds since 1970, given the current monotonic and
-    /// wall-clock readings. Call this often, because a setting's duration is measured from the
-    /// first call that sees it.
+    /// Returns the time to record, in milliseconds since 1970, given the current readings of the
+    /// monotonic clock and the wall clock.
+    ///
+    /// Call this often. After a jump, the new time is only accepted once it has lasted a while, and
+    /// that is measured from the first call that sees it.
     pub fn at(&mut self, now_ms: u64, wall_ms: u64) -> u64 {
         let ahead_ms = signed(wall_ms).saturating_sub(signed(now_ms));
         let seen = Lasting {

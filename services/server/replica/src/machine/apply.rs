@@ -23,11 +23,12 @@ pub struct LedgerMachine {
     ledger: Ledger,
     /// Tracks how far the history is durable. A snapshot must wait for the history.
     history: Arc<Progress>,
-    /// The result of the last snapshot restore. It stays here until the history has been notified
-    /// of it.
+    /// The result of the last snapshot restore. It stays here until the code that notifies the
+    /// history takes it out.
     restored: Arc<Mutex<Option<Restored>>>,
-    /// The Kubernetes clusters whose last allocation was decided using the Kubernetes state that
-    /// their operator reports (the facts). A new leader waits for those operators' reports.
+    /// The Kubernetes clusters that have an operator which reports their state, such as their pods.
+    /// A cluster is listed if its last allocation was decided using those reports (the facts). A
+    /// new leader waits for the reports of these clusters.
     ///
     /// The set is the same on every replica, because it is derived from the log and stored in
     /// snapshots. It is not part of the ledger, because the ledger's decisions do not depend on it.
@@ -49,8 +50,10 @@ pub struct Restored {
     pub identities: ledger::Identities,
 }
 
-/// A frozen ledger from which a snapshot is encoded. It also refers to the history's progress,
-/// because the history must be durable before the snapshot may replace the log.
+/// A frozen copy of the ledger, from which a snapshot is encoded.
+///
+/// It also gives access to the history's progress. A snapshot lets raft discard log entries, so it
+/// must wait until the events of those entries are durable in the history.
 #[derive(Debug)]
 pub struct Image {
     ledger: Ledger,
@@ -61,15 +64,16 @@ pub struct Image {
 /// The result of applying one raft entry to the ledger.
 #[derive(Clone, Debug)]
 pub struct Effect {
-    /// The boot UUID of the leader process that proposed the entry. Together with `batch`, it
-    /// identifies the entry.
+    /// The UUID that the proposing leader process generated when it started. Together with `batch`,
+    /// it identifies the entry.
     pub leader_boot: [u8; 16],
     /// The sequence number that the proposing leader's journal gave to the entry.
     pub batch: u64,
     /// The result of each command in the entry, in order.
     pub answers: Vec<Answer>,
-    /// The entry's events, in order. There is one group for each command that changed something, or
-    /// one per allocation if a command made several.
+    /// The events that the entry produced, in order. Each command that changed something produces
+    /// one group of events. A command that made several allocations produces one group per
+    /// allocation.
     pub groups: Arc<[EventGroup]>,
     /// The ledger time at which the next timer in the ledger expires, or `None` if there is none.
     pub next_due_ms: Option<u64>,
@@ -129,8 +133,8 @@ impl LedgerMachine {
         }
     }
 
-    /// Returns the shared record of versions, which this state machine keeps up to date with the
-    /// applied cluster version.
+    /// Returns the shared record of cluster versions. This state machine updates it whenever the
+    /// ledger's cluster version changes.
     pub fn versions(&self) -> Versions {
         self.versions.clone()
     }
@@ -141,8 +145,8 @@ impl LedgerMachine {
         Arc::clone(&self.restored)
     }
 
-    /// Returns the shared copy of the ledger's position, including its revision. It is updated
-    /// before any answer or read can expose a new entry.
+    /// Returns a shared value that holds the ledger's current position, including its revision. The
+    /// value is updated before any caller can see the effects of a new entry.
     pub fn position(&self) -> Arc<Mutex<Position>> {
         Arc::clone(&self.position)
     }
@@ -158,23 +162,24 @@ impl LedgerMachine {
         &self.ledger
     }
 
-    /// Returns the Kubernetes clusters whose last allocation was decided using the state that their
-    /// operator reports.
+    /// Returns the Kubernetes clusters that have an operator which reports their state. A cluster
+    /// is listed if its last allocation was decided using those reports.
     pub fn with_facts(&self) -> &BTreeSet<ClusterName> {
         &self.with_facts
     }
 
-    /// Adds a cluster to `with_facts` if one of its binds was decided using the operator's reports.
+    /// Keeps track of which Kubernetes clusters have an operator that reports their state. If a
+    /// `Bind` command was decided using such reports, its cluster is added to `with_facts`.
     ///
-    /// Returns the positions of the binds that would normally use such reports but did not. If one
-    /// of those creates an allocation, the caller removes its cluster, because the cluster no
-    /// longer has an operator. Repeated ADDs and binds of existing claims prove nothing, since they
-    /// need no reports.
+    /// Returns the positions of the `Bind` commands that would normally use the reports, but did
+    /// not. If such a command creates an allocation, its cluster no longer has an operator, and the
+    /// caller removes it. Repeated ADDs and binds of existing claims need no reports, so they say
+    /// nothing about the operator.
     fn remember_facts(&mut self, proposals: &[Proposal]) -> Vec<usize> {
         let mut without = Vec::new();
         for (number, proposal) in proposals.iter().enumerate() {
-            // Forget a load test's cluster when its vSwitch is deleted, because each load test uses
-            // a new cluster name. The vSwitch's name starts with that cluster name.
+            // Each load test uses a new cluster name, so these names would accumulate. Forget such
+            // a name when the test deletes its vSwitch, whose name starts with the cluster name.
             if let berth_domain::command::Command::DeleteVSwitch(deleted) = &proposal.command {
                 let name = deleted.name.as_str();
                 self.with_facts
@@ -242,17 +247,17 @@ impl StateMachine for LedgerMachine {
         }
     }
 
-    /// Encodes a snapshot, after waiting until the history is durable up to the snapshot's
-    /// revision. A restart replays only the entries after the snapshot, so earlier events could not
-    /// be recreated.
+    /// Encodes a snapshot. First waits until the history is durable up to the snapshot's revision.
+    /// A restart replays only the entries after the snapshot, so it could not recreate earlier
+    /// events that were lost in a crash.
     fn encode(image: Image) -> Box<dyn Iterator<Item = Vec<u8>> + Send> {
         let chunks = std::iter::once(()).flat_map(move |()| {
             if !planted::has(Planted::SnapshotBeforeHistory) {
                 image.history.await_revision(image.ledger.revision());
             }
             let compresses = image.ledger.version() >= MACHINES;
-            // Leave the first chunk uncompressed, so that an older program can read the cluster
-            // version from it and report that it is unsupported.
+            // Leave the first chunk uncompressed. An older program can then still read the cluster
+            // version from it, and report that it does not support that version.
             let stored = move |(number, chunk)| match compresses && number > 0 {
                 true => codec::compress_chunk(chunk),
                 false => chunk,
@@ -322,9 +327,9 @@ fn restore(
     }
 }
 
-/// Builds a ledger from snapshot chunks. Also returns the Kubernetes clusters whose allocations
-/// depend on their operator's reports. The records are streamed, so that a large snapshot is not in
-/// memory twice.
+/// Builds a ledger from snapshot chunks. Also returns the Kubernetes clusters that have an operator
+/// which reports their state. The records are streamed, so that a large snapshot is not in memory
+/// twice.
 pub(crate) fn restored(
     chunks: &mut dyn Iterator<Item = Vec<u8>>,
 ) -> Result<(Ledger, BTreeSet<ClusterName>), RestoreError> {

@@ -1,5 +1,5 @@
 //! Decodes a snapshot's chunks on worker threads, while the calling thread builds the ledger. This
-//! is worthwhile because decoding accounts for half of a restart's time.
+//! is worthwhile because decoding takes half of the time that a restart needs.
 
 use crate::codec::{Error, decode_chunk};
 use berth_domain::ledger::Record;

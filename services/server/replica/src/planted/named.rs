@@ -27,8 +27,8 @@ const ALL: [(&str, Planted); 14] = [
     ("next-version", Planted::NextVersion),
 ];
 
-/// The deliberate bugs that are implemented in the ledger's crate, each paired with its value
-/// there.
+/// The deliberate bugs that are implemented in the ledger's crate. Each is paired with the
+/// corresponding variant of that crate's own enum.
 const OF_LEDGER: [(Planted, OfLedger); 2] = [
     (Planted::GrantsAfterRestore, OfLedger::GrantsAfterRestore),
     (Planted::NextVersion, OfLedger::NextVersion),
@@ -45,8 +45,8 @@ pub(super) fn named() -> &'static [Planted] {
 /// Enables the deliberate bugs listed in `BERTH_PLANTED` for the whole process, and returns them.
 ///
 /// # Panics
-/// Panics on an unknown name, because a test must not pass as a negative control when no bug was
-/// enabled.
+/// Panics on an unknown name. Otherwise a misspelt name would enable no bug, and the test would not
+/// check what it is meant to.
 pub fn take_out() -> &'static [Planted] {
     SAID.get_or_init(|| {
         let said = std::env::var(VARIABLE).unwrap_or_default();

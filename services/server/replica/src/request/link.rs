@@ -1,5 +1,6 @@
 //! Determines the prefix length and gateway that pods get from their network's CNI configuration.
-//! These may differ from those of the vSwitch, which then only supplies the addresses.
+//! These may differ from the vSwitch's prefix length and gateway. In that case, the vSwitch only
+//! supplies the addresses.
 
 use super::{Allocate, Allocated};
 use crate::definition::{DefinedSubnet, Definition};
@@ -7,9 +8,11 @@ use berth_domain::address::{Family, NetworkKind, Subnet, merge, without};
 use berth_domain::row::{Provenance, VSwitch};
 use std::sync::Arc;
 
-/// Returns true if this ADD's prefix length and gateway may differ from the vSwitch's. They may not
-/// in a cloud, which dictates them. Nor may they on the pod network of a node with an agent,
-/// because the agent uses the vSwitch's values while there is no leader.
+/// Returns true if this ADD's prefix length and gateway may differ from the vSwitch's. That is
+/// allowed except in two cases:
+/// - In a cloud, which dictates both values.
+/// - On the main pod network of a node that runs an agent. The agent uses the vSwitch's values when
+///   it assigns addresses while the servers have no leader.
 pub fn has_own_link(request: &Allocate, row: &VSwitch) -> bool {
     row.kind == NetworkKind::Routed
         && (request.session.is_none() || !request.key.is_of_cluster_network())
@@ -30,8 +33,8 @@ impl DefinedSubnet {
         let (own, its) = (self.subnet, row.subnet(self.subnet.family())?);
         let plugin = request.plugin.as_ref();
         let needs_gateway = plugin.is_some_and(|one| one.is_gateway || one.routes_subnets);
-        // The Whereabouts key `range` implies no default gateway, so that routes without `gw` are
-        // on-link.
+        // A subnet that is set with the Whereabouts key `range` gets no default gateway. Routes
+        // without `gw` then stay on-link.
         let is_complete = own.gateway.is_some() || !self.may_create && !needs_gateway;
         Some(if !has_own_link(request, row) {
             *its
@@ -58,9 +61,9 @@ impl Definition {
             .collect()
     }
 
-    /// Converts the configuration into ranges within the vSwitch that contains it. The subnets are
-    /// widened to the vSwitch's CIDRs, and the ranges exclude the configured subnets' own gateway,
-    /// network and broadcast addresses.
+    /// Adapts a configuration whose subnets lie inside a larger vSwitch. The result uses the
+    /// vSwitch's CIDRs as its subnets, and keeps the configured ranges. The gateway, network and
+    /// broadcast addresses of the original subnets are removed from those ranges.
     pub fn as_part_of(&self, request: &Allocate, row: &VSwitch) -> Self {
         let links = self.links(request, row);
         let special = links.iter().flat_map(|one| one.excluded_by_rule(row.kind));
@@ -76,14 +79,14 @@ impl Definition {
 
 impl Allocated {
     /// Replaces the vSwitch's prefix lengths and gateways in this result with those from the
-    /// network's CNI configuration. Does nothing if the allocation was not made under that
-    /// configuration's subnets.
+    /// network's CNI configuration. Does nothing unless the addresses were allocated from subnets
+    /// that a CNI configuration defined.
     pub fn with_links_of(mut self, request: &Allocate) -> Self {
         let definition = request.definition.as_ref();
         let definition = definition.filter(|_| self.allocation.provenance() == Provenance::Defined);
         let mut links = definition.map_or_else(Vec::new, |one| one.links(request, &self.vswitch));
-        // Use only the configured subnets that contain an allocated address. A claim keeps its
-        // address even if the subnet has since shrunk and no longer contains it.
+        // Use only the configured subnets that contain an allocated address. A static address may
+        // lie outside them, because it is kept even if the subnet is later made smaller.
         links.retain(|link| {
             self.allocation
                 .addresses

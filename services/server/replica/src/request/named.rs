@@ -33,8 +33,10 @@ impl Named {
     }
 
     /// Returns true if `key` has this sandbox id and interface. The network's name is ignored,
-    /// because interface names are unique within a sandbox. Use this only for attachments on the
-    /// same node, since a sandbox on another node may have the same id.
+    /// because interface names are unique within a sandbox.
+    ///
+    /// Use this only for attachments on the same node, because a sandbox on another node may have
+    /// the same id.
     pub fn may_be(&self, key: &AttachmentKey) -> bool {
         let interface = self.interface.as_ref();
         key.container == self.container && interface.is_none_or(|name| *name == key.interface)
