@@ -22,8 +22,9 @@ pub(super) struct Filter {
     pub pod: Option<PodName>,
 }
 
-/// The maximum number of queries on the raft thread that are used to fill one page. A narrow filter
-/// over many rows may not fill the page by then, and the caller continues with the next page.
+/// The maximum number of ledger queries used to fill one page of results. With a narrow filter over
+/// many rows, the page may not be full after that. It is then returned as it is, and the caller
+/// continues with the next page.
 const TURNS_MAX: usize = 32;
 
 pub(super) async fn list(
@@ -62,7 +63,7 @@ pub(super) async fn list(
     Ok(page)
 }
 
-/// Returns one page of the allocations that differ from what their pods request in Kubernetes.
+/// Returns one page of the allocations that do not match what their pods ask for in Kubernetes.
 async fn questionable(
     service: &AdminService,
     (after, size): (Generation, usize),

@@ -16,8 +16,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// How many times addresses are chosen for a command if concurrent requests keep taking them first.
-/// After that, the caller gets an error that names the address's user.
+/// The maximum number of attempts to choose addresses for a command. An attempt fails if a
+/// concurrent request takes a chosen address first. After the last attempt, the caller gets an
+/// error that says who has the address.
 const TRIES: u32 = 3;
 
 /// The addresses that a request allows the server to choose from.
@@ -25,8 +26,9 @@ const TRIES: u32 = 3;
 pub(super) struct Named {
     /// The requested address ranges. If this is empty, the server may choose any address.
     pub ranges: Vec<AddressRange>,
-    /// Addresses that are in their cooling period (the delay before reuse), but may be chosen
-    /// anyway because the same claim or template used them last.
+    /// Recently released addresses that may be chosen although their cooling period (the delay
+    /// before reuse) is not over. That is allowed because the requesting claim or template was
+    /// their last user.
     pub own_cooling: BTreeSet<IpAddr>,
 }
 
@@ -76,9 +78,11 @@ impl AdminService {
     }
 }
 
-/// Returns the address ranges from the CNI configurations for which this vSwitch was created
-/// automatically. An empty result means no limit. Addresses outside these ranges may belong to
-/// other hosts on the LAN.
+/// Returns the ranges from which to choose addresses in a vSwitch that was created automatically
+/// for CNI configurations. These are the ranges in those configurations. Other addresses in the
+/// subnet may belong to hosts on the LAN.
+///
+/// An empty result means that any address may be chosen.
 pub(super) fn defined_ranges(vswitch: &VSwitch) -> Vec<AddressRange> {
     let networks = vswitch.networks().iter().filter(|_| vswitch.is_managed());
     merge(networks.flat_map(|one| one.ranges.clone()).collect())
@@ -94,9 +98,9 @@ pub(super) fn set(
     sets(ledger, vswitch, field, named, vec![Vec::new()])
 }
 
-/// Completes each set in `partial` with available addresses, so that it has one for each IP family,
-/// and returns all the addresses. If there are too few, returns an error that states how many are
-/// free.
+/// Adds available addresses to each set in `partial`, until the set has one address for each IP
+/// family. Returns the addresses of all sets. If too few addresses are available, the error says
+/// how many are free.
 pub(super) fn sets(
     ledger: &Ledger,
     vswitch: &VSwitch,

@@ -33,8 +33,8 @@ use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// How many times an address is chosen again for a new claim, when claims that are created
-/// concurrently keep taking the chosen one.
+/// The maximum number of times that we choose another address for a new claim, because a
+/// concurrently created claim took the chosen one first.
 const OVERTAKEN_MAX: u32 = 32;
 
 pub(super) async fn create(
@@ -60,8 +60,8 @@ pub(super) async fn create(
         give_way::to_declared(service, caller, &change, declared).await?;
     }
     let ranges = repeated.unwrap_or(ranges);
-    // A running pod can keep its address for the new claim, unless the claim has security groups.
-    // Those may require a new ENI.
+    // If the claim's pod is already running, the claim can take over the pod's current address.
+    // That is not possible if the claim has security groups, because those may require a new ENI.
     let running = claim.clone();
     let running = security_groups.is_empty().then_some(running);
     let make = |(vswitch, addresses)| {
@@ -116,8 +116,8 @@ async fn propose_somewhere(
             {
                 vswitches.retain(|name| *name != vswitch.name);
             }
-            // A concurrent request has taken the address that was chosen here, so choose again. One
-            // of the competing requests succeeds each time.
+            // A concurrent request has taken the address that we chose, so choose again. This makes
+            // progress, because in each round one of the competing requests succeeds.
             Err(Failure::Refused(Refusal::Taken { .. } | Refusal::AddressInUse { .. }))
                 if is_chosen && overtaken < OVERTAKEN_MAX =>
             {
@@ -219,8 +219,10 @@ fn of_running(
 /// The vSwitch and the addresses chosen for a claim, or the reason why none could be chosen.
 type Placed = Result<(Arc<VSwitch>, Vec<IpAddr>), Refusal>;
 
-/// Chooses the vSwitch and the addresses for a new claim. Addresses that the request names are used
-/// as they are, and one is chosen for any other IP family. If the request names none, the list is
+/// Chooses the vSwitch and the addresses for a new claim.
+///
+/// Addresses that the request names are used as they are. If the vSwitch has another IP family, an
+/// address of that family is chosen here. If the request names no address, the returned list is
 /// usually empty, and the vSwitch's allocator chooses later.
 fn place_with_addresses(ledger: &Ledger, names: &[VSwitchName], named: &Named) -> Placed {
     let ranges = &named.ranges;
@@ -237,9 +239,10 @@ fn place_with_addresses(ledger: &Ledger, names: &[VSwitchName], named: &Named) -
     Ok((vswitch, addresses))
 }
 
-/// Returns the first of the named vSwitches that has the requested addresses available. If none
-/// has, returns the one that will give the most useful error: the first that contains a requested
-/// address, or else the first of all.
+/// Returns the first of the named vSwitches that has the requested addresses available.
+///
+/// If there is none, the request will fail, so returns the vSwitch that gives the most useful
+/// error. That is the first one that contains a requested address, or else simply the first one.
 fn place(ledger: &Ledger, names: &[VSwitchName], named: &Named) -> Result<Arc<VSwitch>, Refusal> {
     let ids = pool::ids(ledger, names)?;
     let rows = || ids.iter().filter_map(|id| ledger.vswitch(*id));
@@ -291,9 +294,9 @@ pub(super) async fn delete(
     Ok(answer)
 }
 
-/// Releases a claim's address from its current pod, on an administrator's confirmation that this
-/// pod is gone. The command names the allocation's generation, so that it cannot release a later
-/// pod's allocation.
+/// Takes a claim's address away from its current pod, after an administrator has confirmed that
+/// this pod is gone. The command includes the allocation's generation, so that it cannot release
+/// the allocation of a later pod by mistake.
 pub(super) async fn release(
     service: &AdminService,
     caller: &Caller,
@@ -333,9 +336,11 @@ pub(super) async fn release(
     left.map_err(Failure::after_it_was_done)
 }
 
-/// Records a fence for the pod that holds the address, if its node's agent has stopped renewing its
-/// session. The agent then blocks the pod when it comes back. Until then, the fence lets
-/// `berthctl check` report the machine if it still responds.
+/// If the agent on the pod's node has stopped renewing its session, records in the ledger that the
+/// pod must be blocked (a "fence").
+///
+/// The agent blocks the pod when it comes back. Until then, the record lets `berthctl check` warn
+/// if the machine still responds.
 async fn fence_if_silent(
     service: &AdminService,
     caller: &Caller,
@@ -421,8 +426,9 @@ async fn find(service: &AdminService, claim: ClaimName, stale: bool) -> Result<v
         egress::add_status(egress, status);
     }
     let left = session.and_then(|epoch| service.backend.sessions.time_left(epoch));
-    // Show when the session expires only if more than half of its lifetime has passed without a
-    // renewal. An agent that renewed recently will do so again.
+    // Show when the session expires only if more than half of its lifetime has passed since the
+    // last renewal. An agent that renewed more recently is probably alive, so its session is not
+    // expected to expire.
     if let Some(left) = left.filter(|left| left.heard_ms_ago > left.expires_in_ms) {
         shown.awaits_ms = Some(left.expires_in_ms);
     }

@@ -1,7 +1,15 @@
-//! The gRPC services for administrators and their tools, such as `berthctl`. Each kind of object
-//! has its own module.
+//! The gRPC services for administrators and their tools, such as `berthctl`, the web console and
+//! the operator. They create, change and list objects such as vSwitches, nodes and claims, and
+//! answer queries about the history.
+//!
+//! Read this file first. [`AdminService`] passes each call to the module for its kind of object.
+//! Then read `bgp.rs`, a short and typical example of such a module.
+//!
+//! This crate knows nothing of listeners, or of which roles may call which method. [`berthd_api`]
+//! identifies and authorises the caller before a call gets here.
 
-// The standard macros panic when their reader goes away; see berth_conventions::output.
+// Forbid `println!` and `eprintln!`, which panic if their output pipe is closed. Use
+// berth_conventions::output instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod allocation;
@@ -78,8 +86,8 @@ pub struct AdminService {
     backend: Backend,
     membership: Arc<Membership>,
     version: &'static str,
-    /// The locks that serialise partial updates of the same object, indexed by a hash of its name.
-    /// See [`AdminService::alone`].
+    /// Locks that keep two partial updates of the same object from running at once. A hash of the
+    /// object's name selects the lock. See [`AdminService::alone`].
     setting: Arc<[Mutex<()>; SETTING]>,
     forecaster: Forecaster,
     findings: LeaderFindings,

@@ -1,5 +1,6 @@
 //! Makes a leader whose disk has become slow transfer the leadership to a member with a faster
-//! disk. Every reply waits for the leader's own durable write, however fast the other replicas are.
+//! disk. A slow leader delays every change, however fast the other replicas are, because it only
+//! replies once its own write is on disk.
 
 use super::vitals::VitalsTable;
 use berth_domain::id::MemberId;
@@ -12,16 +13,16 @@ use tracing::{info, warn};
 
 /// How often the leader checks its disk's write latency.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A durable write that takes this long is slow on any disk. A spinning disk needs 10 to 20 ms, and
-/// this is a fifth of the shortest election timeout.
+/// A disk counts as slow if a durable write takes this long. Even a spinning disk needs only 10 to
+/// 20 ms. The value is a fifth of the shortest election timeout.
 const SLOW_MICROS: u64 = 100_000;
 /// How long the disk must be slow without interruption before the leadership is transferred. This
 /// ignores short bursts of writes, such as a snapshot.
 const SLOW_FOR: Duration = Duration::from_secs(3);
 /// The new leader's writes must be at least this many times faster, or a transfer is not worth it.
 const FASTER: u64 = 4;
-/// The minimum time between two transfers by this replica, so that the leadership does not
-/// circulate if it comes back here.
+/// The minimum time between two leadership transfers by this replica. Without it, the replicas
+/// could keep passing the leadership around.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(60);
 
 /// The state for deciding when to transfer the leadership because of a slow disk. It reads no clock

@@ -1,6 +1,6 @@
-//! Tracks the members' health data ("vitals"). Each frame between replicas reports its sender's
-//! disk latency and how complete its history is. The leader uses these to decide which learner to
-//! promote, and which member can take over the leadership.
+//! Tracks the members' health data ("vitals"). Each frame between replicas reports the sender's
+//! disk latency, and how much of the history the sender has. The leader uses this to decide which
+//! learner to promote, and which member can take over the leadership.
 
 use berth_domain::id::{MemberId, Revision};
 use berth_proto::peer::v1;
@@ -26,8 +26,8 @@ pub struct Vitals {
     pub sync_micros: u64,
     /// The revision up to which the member's history is complete, or 0 if a part of it is missing.
     pub history: Revision,
-    /// Set if the member's scheduled backups are failing, to the time of its newest backup in
-    /// seconds since the Unix epoch. See [`berthd_leader::StaleBackups`].
+    /// `Some` if the member's scheduled backups are failing. The value is the time of its newest
+    /// backup, in seconds since the Unix epoch. See [`berthd_leader::StaleBackups`].
     pub stale_backup_s: Option<u64>,
 }
 
@@ -44,7 +44,8 @@ struct Pages {
     others: BTreeMap<MemberId, (Vitals, Instant)>,
 }
 
-/// Tracks for how long the disk has had pending writes without completing any of them.
+/// Measures how long the disk has been stuck, meaning that writes are pending and none of them
+/// completes.
 #[derive(Debug, Default)]
 struct Stuck {
     persisted: u64,

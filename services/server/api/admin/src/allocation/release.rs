@@ -1,5 +1,5 @@
-//! Releases addresses on an administrator's confirmation that their sandboxes are gone. This is for
-//! cases in which no automatic proof will arrive.
+//! Releases addresses by hand, when an administrator confirms that their sandboxes are gone. This
+//! is for cases in which Berth will never learn that by itself.
 
 use super::super::{AdminService, view};
 use berth_domain::Ledger;

@@ -46,8 +46,9 @@ pub(crate) async fn transfer(
     pod_networking::check_claim(service, &to).await?;
     let id = match id_of(service, &claim).await {
         Ok(id) => id,
-        // The claim does not exist, so an earlier attempt of this request may already have
-        // transferred it. Use its new name, so that the ledger can recognise the retry.
+        // No claim has the old name, so an earlier attempt of this request may already have
+        // transferred it. Look it up under its new name, so that the ledger can recognise the
+        // retry.
         Err(missing) => id_of(service, &to).await.map_err(|_| missing)?,
     };
     let command = Command::TransferClaim(TransferClaim {

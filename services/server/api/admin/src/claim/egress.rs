@@ -1,5 +1,6 @@
-//! Handles the admin calls for egress claims, which give selected pods a shared source address. It
-//! sets their spec, and adds the status that only the leader has.
+//! Handles the admin calls for egress claims, which give selected pods a shared source address.
+//! This module sets a claim's spec, and adds the claim's status to replies. Only the leader knows
+//! that status.
 
 use super::super::vswitch::outside::destination;
 use super::super::{AdminService, view};
@@ -95,8 +96,9 @@ fn check_overlay(ledger: &Ledger) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Builds the request that creates the claim underlying an egress claim. It has no request ID,
-/// because that is used for the last step, which sets the spec.
+/// Builds the request that creates the ordinary claim on which an egress claim is based. This
+/// request gets no request ID. The caller's ID is kept for the last step, which sets the egress
+/// spec.
 fn creation(name: &ClaimName, request: v1::SetEgressClaimRequest) -> v1::CreateClaimRequest {
     let mut vswitches = request.vswitches.into_iter();
     v1::CreateClaimRequest {

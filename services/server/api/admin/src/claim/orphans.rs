@@ -10,8 +10,9 @@ use berthd_diagnostics::workloads::Workloads;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 
-/// Returns one page of orphaned claims. Fails if the operator's report of the Kubernetes state is
-/// not up to date, because an empty list would wrongly suggest that there are none.
+/// Returns one page of the claims whose workload or namespace no longer exists. Fails if the
+/// operator's report of the Kubernetes state is out of date, because an empty list would wrongly
+/// suggest that there are no such claims.
 pub(super) async fn list(
     service: &AdminService,
     namespace: Option<Namespace>,
