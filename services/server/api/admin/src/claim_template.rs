@@ -1,5 +1,6 @@
-//! Handles the admin calls that set, delete, show and list claim templates. Also warns if a
-//! template has too few slots for its workload's rolling update.
+//! Handles the admin calls that set, delete, show and list claim templates. A template has a fixed
+//! number of slots, each with a static address for one pod of a workload. This module also warns if
+//! there are too few slots for the workload's rolling update.
 
 mod slots;
 
@@ -125,9 +126,9 @@ fn workload_name(text: &str, has_labels: bool) -> Decoded<WorkloadName> {
     name("workload", &clean, WorkloadName::new)
 }
 
-/// Returns the workload name to store, keeping the existing spelling if it names the same workload.
-/// Releases up to 0.5.0 stored the name as the user typed it, and a different spelling must not
-/// count as a change.
+/// Returns the workload name to store in the template. If the stored template names the same
+/// workload in another spelling, keeps that spelling, so that it does not count as a change.
+/// Releases up to 0.5.0 stored the name as the user typed it.
 fn stored_spelling(ledger: &Ledger, template: &ClaimTemplate) -> WorkloadName {
     let known = ledger
         .claim_template(&template.name)

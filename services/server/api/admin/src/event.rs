@@ -61,8 +61,9 @@ pub(crate) fn group(group: &EventGroup, names: &Names) -> v1::EventGroup {
     }
 }
 
-/// Describes how an event group changed the reservation that covers `address`, in the form of a
-/// change to that address. Returns `None` if it did not change it.
+/// Describes how an event group changed the reservation that covers `address`. The result is
+/// formatted as a change to the address itself. Returns `None` if the group did not change that
+/// reservation.
 pub(crate) fn reservation(group: &EventGroup, address: IpAddr) -> Option<v1::RowChange> {
     let side = |side: Option<&Reservation>| {
         let Some(one) = side else {
@@ -191,8 +192,9 @@ impl Writer<'_> {
 
     fn sides(&self, change: &Change) -> Sides {
         match change {
-            // Describe both sides even if one has no row. An address without a row is free and has
-            // never been used.
+            // Describe the address both before and after the change, even if the ledger has no row
+            // for it at one of those times. An address without a row is free and has never been
+            // used.
             Change::Address {
                 address,
                 before,
@@ -384,8 +386,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Describes a row before and after a change. Each side is the summary from `row`, followed by
-    /// those `settings` that differ from the other side.
+    /// Describes a row before and after a change. Each of the two texts starts with the summary
+    /// that `row` returns, followed by the `settings` that the change affected.
     fn set<T>(
         &self,
         before: &Option<Arc<T>>,
@@ -483,7 +485,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Returns the claim's name if this event group also changes the claim, and otherwise its ID.
+    /// Returns the claim's name for display. The name is only known if this event group also
+    /// changes the claim. Otherwise returns the claim's ID.
     fn claim_name(&self, claim: ClaimId) -> String {
         let mut changes = self.group.changes.iter();
         let name = changes.find_map(|change| match change {
@@ -495,8 +498,8 @@ impl Writer<'_> {
         name.unwrap_or_else(|| claim.to_string())
     }
 
-    /// Returns the name of the attachment's pod if this event group also changes its allocation,
-    /// and otherwise the attachment key.
+    /// Returns the name of the attachment's pod for display. The name is only known if this event
+    /// group also changes the pod's allocation. Otherwise returns the attachment key.
     fn holder(&self, key: &Arc<AttachmentKey>) -> String {
         let allocation = self.group.changes.iter().find_map(|change| match change {
             Change::Allocation {

@@ -19,8 +19,8 @@ use berthd_replica::history::blocking;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long after a refused ADD the pod is still considered to be waiting. A kubelet retries within
-/// this time.
+/// A pod counts as waiting for an address for this long after a refused ADD. If the pod still needs
+/// an address, the kubelet retries within this time.
 const WAITED_LATELY_MS: u64 = 300_000;
 /// How long to wait for the pod's history. A history that is slow or still being fetched must not
 /// block the explanation of the pod's current state.
@@ -72,8 +72,8 @@ pub(super) async fn pod(
         .and_then(|pod| moving::explain(&ledger, backend, &pod.named));
     let is_waiting = explained.allocations.is_empty() && elsewhere.is_none();
     if let Some(sentences) = elsewhere {
-        // If the pod has no allocation, replace the first sentence, which states that it has no
-        // address. It gets one from another network.
+        // The pod gets its address from another network. If it has no allocation in Berth, the
+        // first sentence wrongly says that it has no address, so replace that sentence.
         let replaced = usize::from(explained.allocations.is_empty());
         explained.findings.splice(..replaced, sentences);
     }
@@ -224,8 +224,9 @@ fn refusals(service: &AdminService, pod: &ClaimName, name: &PodName) -> Vec<Stri
     own.map(sentence).collect()
 }
 
-/// If the pod's claim is waiting for its previous pod to end, returns a sentence about the session
-/// of the agent on that pod's node. Only the leader has this information.
+/// Describes the agent session on the node of the claim's previous pod, if the claim is still
+/// waiting for that pod to end. The sentence says when the session was last renewed and when it
+/// expires. Only the leader knows this.
 fn heard(service: &AdminService, explained: &v1::ExplainPodResponse) -> Option<String> {
     let node = &explained
         .claim
@@ -259,9 +260,10 @@ fn waits(
         .then(|| format!("The pod asked for an address {ago_s} s ago and had to wait: {why}."))
 }
 
-/// Returns the reason why the pod is still waiting for an address, if it is. Only an allocation
-/// made after the last refusal ends the wait, because an older pod of the same name may still have
-/// the static address.
+/// Returns the reason why the pod is waiting for an address, or `None` if it is not waiting.
+///
+/// The wait is only over if an allocation was made after the last refused ADD. An older allocation
+/// may belong to a previous pod with the same name, which still has the static address.
 fn waits_for(
     service: &AdminService,
     pod: &ClaimName,

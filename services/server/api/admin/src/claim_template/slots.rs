@@ -1,6 +1,6 @@
-//! Chooses addresses for those slots of a claim template that still need one. It prefers the
-//! addresses that the template's running pods already have, and then takes others from the
-//! template's list.
+//! Chooses addresses for the slots of a claim template that have none yet. A slot is the static
+//! address of one of the workload's pods. Addresses that the template's running pods already have
+//! are preferred. Further ones come from the template's address list.
 
 use super::super::AdminService;
 use super::super::chosen::{self, Named};
@@ -32,8 +32,8 @@ pub(super) struct Wanted {
     named: Named,
     /// True if the request is a partial update, which changes only the fields in its update mask.
     is_masked: bool,
-    /// The pods that the template selects. A StatefulSet's pod comes with the slot number that
-    /// matches its ordinal.
+    /// The pods that the template selects. For a StatefulSet's pod, the second element is the slot
+    /// number that matches the pod's ordinal.
     pods: Vec<(NamedPod, Option<u32>)>,
 }
 
@@ -99,8 +99,8 @@ impl Wanted {
             ranges: self.list(ledger),
             ..self.template.clone()
         };
-        // Choose no addresses if the template has too many slots or changes its vSwitch, because
-        // the ledger refuses that anyway.
+        // Don't choose addresses if the template has too many slots or would move to another
+        // vSwitch. The ledger refuses the command in both cases.
         let stays = ledger
             .claim_template(&template.name)
             .is_none_or(|known| known.vswitch == vswitch.id);
@@ -123,9 +123,10 @@ impl Wanted {
         }))
     }
 
-    /// Returns the address list to store in the template. A partial update that adds slots may name
-    /// addresses for only the new slots. The list then also keeps the addresses of the existing
-    /// slots.
+    /// Returns the address list to store in the template.
+    ///
+    /// A partial update that adds slots may list addresses for only the new slots. In that case the
+    /// addresses of the existing slots are added to the list, so that those slots keep them.
     fn list(&self, ledger: &Ledger) -> Vec<AddressRange> {
         if ledger.version() < OWNERS {
             return Vec::new();
@@ -161,9 +162,11 @@ impl Wanted {
         list
     }
 
-    /// Assigns running pods to the open slots, so that the pods keep their addresses. A pod gets
-    /// the slot of its ordinal if it has one. Otherwise it gets the slot at its address's position
-    /// in the list, or else the lowest free slot.
+    /// Assigns running pods to the slots that have no address yet, so that each slot takes over its
+    /// pod's address.
+    ///
+    /// A StatefulSet's pod gets the slot with its ordinal. Any other pod gets the slot whose number
+    /// is the position of its address in the template's list, or else the lowest free slot.
     fn adopted(
         &self,
         ledger: &Ledger,
@@ -211,8 +214,8 @@ fn adoptable(ledger: &Ledger, template: &ClaimTemplate, pod: &NamedPod) -> Optio
         .then_some(row)
 }
 
-/// Returns the addresses that a slot keeps because the template's new list still allows them. This
-/// happens when the list changes only for the other IP family.
+/// Returns the current addresses of slot `number` that the template's new list still allows. For
+/// example, a dual-stack slot keeps its IPv4 address if only the IPv6 part of the list changes.
 fn retained(ledger: &Ledger, template: &ClaimTemplate, number: u32) -> Vec<IpAddr> {
     let claim = ledger.claim_named(&template.name.slot(number));
     let mut addresses = claim.map_or_else(Vec::new, |claim| claim.addresses.clone());
@@ -226,9 +229,11 @@ fn retained(ledger: &Ledger, template: &ClaimTemplate, number: u32) -> Vec<IpAdd
     addresses
 }
 
-/// Refuses a new template if a running pod might belong to it. Called while the operator has not
-/// yet reported the pods, as after a server restart, because the template could not take over that
-/// pod's address then.
+/// Refuses a new claim template if a running pod might belong to it.
+///
+/// Called when the operator has not reported the pods yet, for example after a server restart.
+/// Without that report we cannot tell which pods the template selects, so it could not take over
+/// their addresses.
 async fn check_nobody_runs(service: &AdminService, template: ClaimTemplate) -> Result<(), Failure> {
     let ledger = service.backend.reads.read(Ledger::clone).await?;
     if ledger.version() < OWNERS || ledger.claim_template(&template.name).is_some() {

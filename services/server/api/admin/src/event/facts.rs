@@ -109,8 +109,8 @@ fn address(change: &Change) -> Option<&IpAddr> {
     }
 }
 
-/// Returns the pod or claim that a change is about. A pod takes precedence over a claim, so that
-/// the release of a static address names the pod that had it.
+/// Returns the pod or claim that a change is about. If there are both, returns the pod, so that the
+/// event for releasing a static address names the pod that had it.
 pub(crate) fn holder(group: &EventGroup, change: &Change) -> Option<Holder> {
     let pod = |row: &Arc<Allocation>| {
         Holder::Pod(Arc::clone(row), row.claim.and_then(|id| claim(group, id)))

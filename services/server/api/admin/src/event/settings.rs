@@ -204,8 +204,9 @@ impl Settings {
         self.one(name, if is_on { "on" } else { "off" });
     }
 
-    /// Formats the settings that differ from `other`, each with the values that `other` lacks. If
-    /// `other` is `None`, formats all settings that have a value.
+    /// Formats the settings that differ from those in `other`. For each such setting, lists only
+    /// the values that `other` does not have. If `other` is `None`, formats all settings that have
+    /// a value.
     pub(super) fn beside(&self, other: Option<&Self>) -> Vec<String> {
         let values_of = |name: &str| {
             let mut all = other?.0.iter();
@@ -224,7 +225,8 @@ impl Settings {
                 .collect();
             match (values.is_empty(), own.is_empty()) {
                 (true, _) => Some(format!("no {name}")),
-                // All values are also on the other side, which lists the additional ones.
+                // `other` has all of these values and more. Print nothing here, because the text
+                // for `other` lists the additional ones.
                 (false, true) => None,
                 (false, false) if own.len() > VALUES_NAMED_MAX => {
                     let (named, more) = own.split_at(VALUES_NAMED_MAX);
