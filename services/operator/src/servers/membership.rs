@@ -33,15 +33,17 @@ use crate::subnets;
 
 /// How long each round waits for the leader's member list before it continues without one.
 const LEADER_WITHIN: Duration = Duration::from_secs(2);
-/// For this long after a rebuild starts, rounds follow each other without waiting for a trigger,
-/// because new pods are waiting for the rebuild.
+/// For this long after a rebuild starts, the controller runs its rounds back to back instead of
+/// waiting for a trigger. New pods get no addresses until the rebuild is done, so it should finish
+/// quickly.
 const REBUILT_WITHIN: Duration = Duration::from_secs(60);
-/// How long a non-voting server must occupy a node that a voter needs before its pod is deleted. It
-/// is longer than the scheduler's backoff, so that the waiting voter is next in the scheduler's
-/// queue.
+/// If a non-voting server occupies a node that a voter needs, its pod is deleted after this time.
+/// The time is longer than the scheduler's backoff, so the waiting voter is first in the
+/// scheduler's queue when the node becomes free.
 const IN_THE_WAY_FOR: Duration = Duration::from_secs(20);
 
-/// The controller that matches the servers and their raft membership to the cluster's nodes.
+/// The controller that adjusts the server pods and the raft membership as the cluster's nodes come
+/// and go.
 pub struct Membership<'a> {
     apis: &'a Apis,
     berth: &'a Client,
@@ -111,8 +113,8 @@ impl<'a> Membership<'a> {
         else {
             return Ok(());
         };
-        // Ignore a member list in which the leader has no name. A new leader lists itself that way
-        // until it has registered.
+        // Ignore the member list if the leader's own entry has no name. A newly elected leader
+        // appears without a name until it has registered itself.
         let is_whole = |list: &ListMembersResponse| {
             list.members
                 .iter()
@@ -162,8 +164,8 @@ impl<'a> Membership<'a> {
             layout = snapshot.layout(&members, list.as_ref(), &mut self.timers);
         }
         let step = next_step(&layout).filter(|_| may_act);
-        // Save the members and update the pods' labels before taking the step, so that a crash or
-        // an eviction cannot come between the step and its record.
+        // Save the member list and update the pods' labels before carrying out the step. In the
+        // other order, a crash or an eviction right after the step would find them out of date.
         if let Some(Step::Remove(name) | Step::Discard(name)) = &step {
             members
                 .retiring
@@ -187,8 +189,8 @@ impl<'a> Membership<'a> {
             rebuild: self.rebuilder.lock.as_ref(),
             declared: &json!(snapshot.set.spec)["template"]["metadata"]["annotations"],
         };
-        // Check this result only after the rebuilder has run. A failed write must not reset the
-        // timers with which the rebuilder confirms a loss of data.
+        // Do not return an error from this call until the rebuilder has run. The rebuilder confirms
+        // a loss of data with timers, which restart whenever a round skips it.
         let pods_kept = pods::keep(self.apis, &snapshot, &state).await;
         let mut progress = Progress::Idle;
         if has_begun && members.placements.is_empty() {
@@ -219,8 +221,8 @@ impl<'a> Membership<'a> {
             steps::report_stranded(self.apis, &snapshot, &layout).await;
         }
         let is_crowded = list.is_none() && snapshot.free_nodes().count() == 0;
-        // Delete the pod of a non-voting server that occupies a node that a voter needs. Its
-        // replacement may get the node again, so this can repeat.
+        // Delete the pod of a non-voting server if it occupies a node that a voter needs. The
+        // recreated pod may get the same node again, so this can happen more than once.
         if let Some(server) = in_a_voters_way(&snapshot.servers, &members).filter(|_| is_crowded)
             && self
                 .timers
@@ -352,8 +354,9 @@ impl<'a> Membership<'a> {
                 .iter()
                 .flat_map(|lock| lock.outdated_claims.clone()),
         );
-        // Drop retiring PVCs that no longer exist, but only if every server has a pod. A server's
-        // PVC is not in the snapshot while its pod is missing.
+        // Remove PVCs that no longer exist from `retiring`, the list of PVCs to delete. Do this
+        // only if every server has a pod, because the snapshot omits a server's PVC while its pod
+        // is missing.
         if snapshot.set.spec.as_ref().and_then(|spec| spec.replicas)
             == Some(snapshot.servers.len() as i32)
             && snapshot.unclaimed.is_empty()
@@ -369,8 +372,8 @@ impl<'a> Membership<'a> {
     }
 }
 
-/// Returns a step that discards the PVC of a server whose node was deleted. This is safe before a
-/// cluster has been created, because no server has data to lose.
+/// Returns a step that deletes the PVC of a server whose node was deleted. Use this only before a
+/// cluster has been created, when no server has data to lose.
 fn clear_for_new_cluster(layout: &Layout) -> Option<Step> {
     let stranded = layout
         .replicas

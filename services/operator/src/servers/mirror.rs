@@ -1,6 +1,7 @@
 //! Copies the servers' addresses from a ConfigMap into the hosts file of an agent or operator.
-//! Mounting the ConfigMap is not enough: a mount lags by up to 90 seconds, and an agent that cannot
-//! reach a new leader for that long loses its session.
+//!
+//! Mounting the ConfigMap would be too slow, because a mounted file lags by up to 90 seconds. An
+//! agent that cannot reach a new leader for that long loses its session with the servers.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -20,8 +21,9 @@ use berth_operator_node::files::{self, WriteError};
 /// The timeout of the ConfigMap watch. It is long to limit the load on the API server, because
 /// every node has such a watch.
 const WATCH_SECONDS: u32 = 85;
-/// How long a watch may go without changes before it is restarted with a new list. Only the leading
-/// operator detects a restore of etcd, so the other processes rely on this.
+/// A watch that sees no change for this long is restarted with a new list. After etcd is restored
+/// from a backup, a watch can silently miss changes. Only the leading operator detects such a
+/// restore, so all other processes rely on this periodic restart.
 const RESTART_EVERY: Duration = Duration::from_secs(290);
 
 /// Keeps `--hosts-file`, if that flag is set, in sync with the ConfigMap `berth-hosts`. A

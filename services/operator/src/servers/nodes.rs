@@ -110,8 +110,8 @@ pub fn is_selected(node: &Node, pod: &PodSpec) -> bool {
             .iter()
             .flatten()
             .map(|one| holds(one, node.metadata.name.as_ref()));
-        // All requirements must hold. An empty term matches no node, and `min` returns `None` for
-        // it.
+        // All requirements must be satisfied. `min` is used instead of `all` because it returns
+        // `None` for an empty term, which must match no node.
         by_label.chain(by_name).min() == Some(true)
     };
     let affinity = pod

@@ -1,8 +1,8 @@
-//! Decides when a server must run on a specific node and data folder (a placement), and which PVCs
-//! must be deleted for that. This module does no I/O.
+//! Decides when a server must run on a specific node and data folder, and which PVCs must be
+//! deleted to get it there. Such an assignment is called a placement. This module does no I/O.
 //!
-//! A placement does not move data or change raft votes. Only raft decides whether the placed
-//! servers form a cluster.
+//! A placement does not move data, and does not change which servers are voters. Raft alone decides
+//! whether the placed servers form a cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use super::volumes::is_bound;
 use super::votes::Layout;
 use super::{folder_search, is_ready, node_of, nodes};
 
-/// How long placements stay in effect if they do not succeed. They block other server moves and
-/// rebuilds, so they must not last forever.
+/// How long the operator tries to put servers on their assigned nodes before it gives up. Pending
+/// placements block other server moves and rebuilds, so they must not last forever.
 const PLACED_WITHIN: Duration = Duration::from_secs(180);
 /// How long a new server may take to start copying the cluster's data. After that, its node is
 /// considered broken and the server is moved.
@@ -58,8 +58,9 @@ fn are_met(placements: &Placements, snapshot: &Snapshot) -> bool {
         .all(|(name, placement)| is_met(name, placement))
 }
 
-/// Clears the placements in `members` once they are done or have expired, or starts new ones if
-/// servers must be moved to specific nodes. Returns the reason if it started new ones.
+/// Updates `members.placements`, which assigns servers to specific nodes and data folders. Existing
+/// placements are cleared once they are done or have expired. If there are none, new ones are
+/// started where needed, and the reason for them is returned.
 pub fn update(
     snapshot: &Snapshot,
     members: &mut Members,
@@ -99,9 +100,11 @@ pub fn update(
     Some("a new server could not join from its node, and moves. Repair that node, or cordon it")
 }
 
-/// Places the servers on the folders that hold a majority of the newest raft membership. The PVCs
-/// of other servers whose data is outside that membership are marked for deletion. Returns `None`
-/// if there is nothing to do.
+/// Assigns the servers to existing data folders, so that the cluster can restart. It uses folders
+/// that together hold a majority of the newest raft membership. If another server has data that is
+/// not part of that membership, its PVC is marked for deletion.
+///
+/// Returns `None` if there is nothing to do.
 fn resume(snapshot: &Snapshot, members: &mut Members) -> Option<()> {
     let inventory = &snapshot.inventory;
     let copy = &inventory.lineage.as_ref()?.summary;
@@ -151,8 +154,8 @@ fn resume(snapshot: &Snapshot, members: &mut Members) -> Option<()> {
     Some(())
 }
 
-/// Returns the reason why the server that last used this data cannot run on it again, or `None` if
-/// it can.
+/// Checks whether a data folder can be used again by the server that last ran on it. Returns the
+/// reason if it cannot.
 pub fn obstacle(snapshot: &Snapshot, data: &Data, summary: &Summary) -> Option<&'static str> {
     let server = snapshot.server(&summary.server);
     if server
@@ -191,9 +194,10 @@ fn close_gap(snapshot: &Snapshot, layout: &Layout) -> Option<Placements> {
     Some([(waiting.name.clone(), placement)].into())
 }
 
-/// Returns a placement that moves a server that is stuck, and has never worked with its current
-/// PVC, to another ready node. The node is chosen here because the scheduler would pick the broken
-/// one again.
+/// Finds a new server that is stuck and has never worked with its current PVC. Returns a placement
+/// that moves it to another ready node.
+///
+/// The operator chooses the node itself, because the scheduler would pick the broken node again.
 fn rescue(snapshot: &Snapshot, members: &Members, timers: &mut Timers) -> Option<Placements> {
     let is_captured = |server: &&Server| {
         let name = server.pod.name_any();
@@ -234,8 +238,8 @@ fn rescue(snapshot: &Snapshot, members: &Members, timers: &mut Timers) -> Option
     Some([(server.pod.name_any(), Placement { node, folder })].into())
 }
 
-/// Returns true if the server's PVC and pod must be deleted so that the placements can be met. Its
-/// data folder stays on disk.
+/// Returns true if the server's PVC and pod must be deleted, because they keep a server from
+/// running on its assigned node and folder. The data folder stays on disk.
 pub fn is_displaced(server: &Server, members: &Members) -> bool {
     let placements = &members.placements;
     if let Some(own) = placements.get(&server.pod.name_any()) {
@@ -250,8 +254,9 @@ pub fn is_displaced(server: &Server, members: &Members) -> bool {
         .any(|other| server.node() == Some(&other.node) || is_retiring && !is_ready(&server.pod))
 }
 
-/// Returns the node to which the operator must now bind the server's pod, if there is one. Left
-/// alone, the scheduler could keep offering that node to the spare servers in turn.
+/// Returns the node to which the operator should now bind the server's pod, if any. The operator
+/// bypasses the scheduler here. The scheduler could keep giving that node to one spare server after
+/// another, so that this server would never get it.
 pub fn node_to_bind<'a>(
     server: &Server,
     snapshot: &Snapshot,
@@ -265,8 +270,9 @@ pub fn node_to_bind<'a>(
     (own.is_met_by(server) && is_free && is_usable).then_some(&own.node)
 }
 
-/// Returns true if the server's data is retired and can be discarded, because the leader has a
-/// newer member with the same name, or belongs to a newer cluster.
+/// Returns true if the server's data is no longer in use and can be discarded. That is the case if
+/// the cluster now has a newer member with the same name, or if a newer cluster has replaced the
+/// data's cluster.
 pub fn is_outdated(server: &Server, list: &ListMembersResponse, copy: Option<&Summary>) -> bool {
     let retired = server
         .disk

@@ -1,5 +1,7 @@
-//! Decides which server creates the cluster, which labels and annotations the server pods get, and
-//! which server occupies a node that a raft member needs. This module does no I/O.
+//! Makes three decisions about the server pods, without any I/O:
+//! - which server creates a new cluster,
+//! - which labels and annotations each pod gets, and
+//! - whether a server occupies a node that a raft member needs.
 
 use berth_disks::{Disk, State};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -12,17 +14,20 @@ use super::volumes::{is_bound, selected_node};
 use super::votes::Layout;
 use super::{is_ready, node_of};
 
-/// Set by the operator on the servers' pods. It is `new` on the pod that creates the cluster, and
-/// afterwards `existing` on all pods. During a rebuild, it carries the order to the server that
-/// rebuilds.
+/// An annotation that the operator sets on the servers' pods, to tell each server how to start. It
+/// is `new` on the pod that creates the cluster, and afterwards `existing` on all pods. During a
+/// rebuild, the pod of the rebuilding server gets the instructions for the rebuild instead.
 const CLUSTER_STATE: &str = "berth.io/initial-cluster-state";
-/// A label that the operator sets on the servers' pods while there are fewer than three voters.
-/// With `true`, the disruption budgets and the rollout's admission policy skip the pod. With
-/// `holds-vote`, a second budget blocks its eviction.
+/// A label that the operator sets on the servers' pods while there are fewer than three voters. It
+/// has two values:
+/// - `true` exempts the pod from the disruption budgets, and from the admission policy that guards
+///   rollouts.
+/// - `holds-vote` blocks the pod's eviction through a separate budget, until its vote has moved to
+///   another server.
 const NO_REDUNDANCY: &str = "berth.io/no-redundancy";
-/// The annotations that stop autoscalers from removing the node of the only voter, and with it the
-/// only copy of the data. Unlike a disruption budget, they still let an administrator drain the
-/// node.
+/// The annotations that stop autoscalers from removing a pod's node. They are set on the server
+/// that is the only voter, because its node may have the only copy of the data. Unlike a disruption
+/// budget, they still let an administrator drain the node.
 const PINS: [(&str, &str); 2] = [
     ("karpenter.sh/do-not-disrupt", "true"),
     ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
@@ -87,9 +92,9 @@ impl Server {
     }
 }
 
-/// Returns the initial membership of a new cluster, whose only voter is the first server that has
-/// answered the request about its disk. A server that is merely scheduled is not chosen, because it
-/// may never start.
+/// Returns the initial membership of a new cluster. Its only voter is the first server that has
+/// answered the operator's request to describe its disk. An answer shows that the server runs,
+/// whereas a server that is merely scheduled may never start.
 pub fn first_server(servers: &[Server]) -> Option<Members> {
     let first = servers.iter().find(|server| server.disk.is_some())?;
     Some(Members {
@@ -104,13 +109,13 @@ pub struct ClusterState<'a> {
     pub members: &'a Members,
     /// True if the cluster has been created, which the ConfigMap `berth-cluster` records.
     pub has_begun: bool,
-    /// True if enough servers are scheduled for the leader to promote them to voters. That can
-    /// happen before the operator's next round.
+    /// True if enough servers are scheduled for the leader to promote them to voters. The leader
+    /// does that by itself, so there may be more voters before the operator's next round.
     pub may_grow: bool,
     pub layout: &'a Layout,
     pub rebuild: Option<&'a Lock>,
-    /// The annotations in the StatefulSet's pod template. The user chose them, so the operator does
-    /// not override them with its autoscaler annotations.
+    /// The annotations in the StatefulSet's pod template. If the user has set one of the autoscaler
+    /// annotations there, the operator does not override it.
     pub declared: &'a Value,
 }
 
@@ -119,8 +124,9 @@ impl ClusterState<'_> {
     /// its metadata.
     pub fn marks(&self, server: &Server) -> Value {
         let first = &self.members.bootstrap_claim;
-        // Let the other servers join only after the cluster's creation is recorded. Until then, the
-        // first server can start over without leaving a second cluster behind.
+        // Let the other servers join only after the operator has recorded that the cluster exists.
+        // Until then, the first server is the only member. If it has to start over, no second
+        // cluster is left behind.
         let state = if self.has_begun {
             Some("existing")
         } else {
@@ -149,9 +155,11 @@ impl ClusterState<'_> {
     }
 }
 
-/// Returns a server without data that has taken the node of a server with data. With fewer nodes
-/// than servers, the scheduler can give a node away while its server's pod is being recreated. That
-/// raft member could then never return.
+/// Finds a server without data that occupies the node on which another server's data is stored.
+///
+/// This can happen if there are fewer nodes than servers. While a server's pod is being recreated,
+/// the scheduler may give its node to another server. The server with the data could then never run
+/// again.
 pub fn intruder<'a>(servers: &'a [Server], members: &Members) -> Option<&'a Server> {
     let owners = servers.iter().filter(|server| server.has_data(members));
     let taken = Vec::from_iter(owners.filter_map(Server::node));
@@ -159,8 +167,8 @@ pub fn intruder<'a>(servers: &'a [Server], members: &Members) -> Option<&'a Serv
     empty.find(|server| server.node().is_some_and(|node| taken.contains(&node)))
 }
 
-/// Returns a running non-voter if some voter is waiting for a node and has a volume that can move
-/// to any node.
+/// Finds a running non-voter that should give up its node to a voter. There is one only if a voter
+/// is waiting for a node, and its volume can be used on any node.
 pub fn in_a_voters_way<'a>(servers: &'a [Server], members: &Members) -> Option<&'a Server> {
     let (voters, others): (Vec<_>, Vec<_>) = servers
         .iter()

@@ -28,9 +28,9 @@ pub async fn keep(
         mark(apis, &server.pod, state.marks(server)).await?;
     }
     for (pod, claim) in &snapshot.unclaimed {
-        // Decide whether to delete a pod whose PVC is missing or being deleted. A running pod
-        // blocks the deletion of its PVC, and a StatefulSet recreates a missing PVC only together
-        // with a new pod.
+        // Decide whether to delete a pod whose PVC is missing or being deleted. There are two
+        // reasons to do so. A scheduled pod keeps its PVC from being deleted. And a StatefulSet
+        // recreates a missing PVC only when it creates a new pod.
         let is_in_the_way = match claim {
             Some(uid) => {
                 node_of(pod).is_some() && (is_placing || state.members.retiring.contains(uid))
@@ -114,9 +114,10 @@ async fn mark(apis: &Apis, pod: &Pod, mut marks: Value) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Deletes the pod and PVC of the `intruder`, an empty server that occupies a raft member's node.
-/// It also deletes the pods of servers that have no node yet, which puts them behind the member in
-/// the scheduler's queue.
+/// Deletes the pod and PVC of `intruder`, a server without data that occupies a raft member's node.
+///
+/// It also deletes the pods of servers that have no node yet. Their new pods are queued behind the
+/// member's pod, so the scheduler gives the freed node to the member.
 async fn evict(apis: &Apis, intruder: &Server, servers: &[Server]) -> Result<(), Failure> {
     for waiting in servers.iter().filter(|one| one.node().is_none()) {
         delete(&apis.pods, &waiting.pod).await?;

@@ -1,6 +1,6 @@
 //! Rebuilds the cluster when the data of a majority of the voters is permanently lost. It verifies
-//! the loss, orders one server to create a new cluster, and confirms that all nodes have reported
-//! their pods to it.
+//! the loss, and orders one server to create a new cluster. It then waits until all nodes have
+//! reported their pods to the new cluster.
 
 mod lock;
 pub mod poll;
@@ -116,8 +116,9 @@ impl<'a> Rebuilder<'a> {
         }
         let objection = poll::objection(self.apis, timers).await?;
         if !is_due {
-            // Let a server start on another node during the waiting period, by deleting its PVC. If
-            // the lost Node returns, its data folder can still be found without the PVC.
+            // The waiting period is not over yet, but a server can already start on another node.
+            // Deleting its PVC allows that. Nothing is lost if the old Node returns, because its
+            // data folder can be found without the PVC.
             let may_start = objection.is_none()
                 && snapshot.can_place()
                 && !snapshot.servers.iter().any(Server::is_running);
@@ -219,8 +220,9 @@ impl<'a> Rebuilder<'a> {
         Ok(())
     }
 
-    /// Finishes a rebuild. Once every Node that should run an agent has reported, it confirms to
-    /// the new cluster that no unknown node has pods.
+    /// Finishes a rebuild. The new cluster must learn which addresses the pods on every node use,
+    /// but cannot know which nodes exist. Once every Node that should run an agent has reported,
+    /// this tells the new cluster that there are no others.
     async fn finish(&self, snapshot: &Snapshot) -> Result<Progress, TaskError> {
         let recovery = self
             .berth
@@ -229,8 +231,9 @@ impl<'a> Rebuilder<'a> {
             .recovery
             .unwrap_or_default();
         if recovery.closed_revision > 0 {
-            // The recovery is complete, so make the new cluster take over the cloud resources. This
-            // is a real recovery and not a drill, so deleted Nodes should lose their ENIs as usual.
+            // The recovery is complete, so let the new cluster take over the cloud resources. A
+            // cluster from a recovery drill must not touch them, but this recovery is real. So the
+            // ENIs of deleted Nodes should be released as usual.
             let change = Change {
                 reason: "the original cluster's servers have lost their data".to_owned(),
                 ..Change::default()
@@ -254,8 +257,8 @@ impl<'a> Rebuilder<'a> {
         let template = agents
             .and_then(|agents| agents.spec?.template.spec)
             .unwrap_or_default();
-        // Check that every Node has registered. A node that registers after this point must still
-        // report its pods, which keeps the recovery open anyway.
+        // Check that every Node has registered with the new cluster. A node that registers later is
+        // not missed: the servers keep the recovery open until it has reported its pods.
         let registered = self
             .berth
             .list_all(ListNodesRequest::default())

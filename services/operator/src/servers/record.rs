@@ -1,5 +1,6 @@
-//! Reads and writes the ConfigMap `berth-members`, which records the servers that are raft members.
-//! It can be read while no server is reachable, and the chart's admission policy also uses it.
+//! Reads and writes the ConfigMap `berth-members`, which records which servers are raft members.
+//! This keeps the membership available while no server is reachable. The chart's admission policy
+//! also reads it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,8 +67,8 @@ pub fn replicas_for<'a>(names: impl Iterator<Item = &'a String>) -> usize {
 }
 
 impl Members {
-    /// Builds the membership from the leader's member list. An initial member that never started
-    /// has no name, and is skipped because it needs no pod.
+    /// Builds the membership from the leader's member list. Members without a name are skipped.
+    /// They were listed when the cluster was created but never started, so they need no pod.
     pub fn listed(members: &[Member]) -> Self {
         let names = |role: &str| {
             let found = members
@@ -107,8 +108,9 @@ impl Record {
 
     pub fn members(&self) -> Members {
         let words = |key: &str| value(&self.0, key).split_whitespace().map(str::to_owned);
-        // Trust the recorded hosts only if the ConfigMap still has the uid that is stored in it. A
-        // backup tool may have copied it from another cluster, whose nodes are still running.
+        // The ConfigMap stores its own uid in its data. If the two differ, a backup tool may have
+        // copied it from another cluster. Ignore the recorded hosts in that case, because they
+        // would be that cluster's nodes, which are still running.
         let is_original = words("uid").next() == self.0.uid();
         let hosts = serde_json::from_str(value(&self.0, "hosts"))
             .ok()

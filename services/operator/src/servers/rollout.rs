@@ -1,7 +1,8 @@
-//! Replaces outdated server pods that the StatefulSet's rollout cannot reach. The chart's admission
-//! policy blocks the rollout until all servers are ready, so a change that repairs a broken server
-//! would otherwise never be applied to it. With fewer nodes than servers, this module performs the
-//! whole rollout.
+//! Replaces outdated server pods when the StatefulSet's own rollout is stuck.
+//!
+//! The chart's admission policy blocks the rollout until all servers are ready. So if a server is
+//! broken, the update that would repair it never reaches it. The rollout is also stuck if there are
+//! fewer nodes than servers, and this module then replaces all the pods.
 
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ use super::{is_ready, node_of};
 use crate::failure::{Failure, within};
 
 const REVISION: &str = "controller-revision-hash";
-/// How long a pod must remain the next candidate before it is replaced. It is longer than a leader
-/// election, during which no server is ready.
+/// How long a pod must remain the next one to replace before it is actually deleted. No server is
+/// ready during a leader election, so the wait is longer than an election takes.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Deletes outdated server pods that the StatefulSet controller would not replace by itself.
@@ -86,8 +87,8 @@ fn cannot_start(pod: &Pod) -> bool {
     states.any(|state| state.running.is_none())
 }
 
-/// Chooses the outdated server pod to delete next. It normally returns `None` while an updated
-/// server is not ready, because the new revision may be broken.
+/// Chooses the outdated server pod to delete next. If an already updated server is not ready, the
+/// new revision may be broken, so this normally returns `None`.
 fn next_to_replace<'a>(pods: &'a [Pod], revision: &str, members: &Members) -> Option<&'a Pod> {
     let (spare, needed): (Vec<_>, Vec<_>) = pods.iter().partition(|pod| is_spare(pod, members));
     if let Some(pod) = spare.iter().find(|pod| is_outdated(pod, revision)) {
@@ -95,7 +96,7 @@ fn next_to_replace<'a>(pods: &'a [Pod], revision: &str, members: &Members) -> Op
     }
     let unready = Vec::from_iter(needed.iter().filter(|pod| !is_ready(pod)));
     // If no server is ready, replace an outdated one that cannot start. The updated servers may
-    // need it for a majority, and only the new revision may be able to start it.
+    // need its vote to form a majority, and the new revision may be what lets it start.
     let broken = needed
         .iter()
         .find(|pod| is_outdated(pod, revision) && cannot_start(pod));
@@ -108,8 +109,9 @@ fn next_to_replace<'a>(pods: &'a [Pod], revision: &str, members: &Members) -> Op
             .all(|pod| is_outdated(pod, revision))
             .then_some(first);
     }
-    // Replace ready servers only if there is an unscheduled spare, for which the StatefulSet would
-    // wait forever. Learners go first, so that they try the new revision before the voter does.
+    // All needed servers are ready. Replace them here only if a spare server has no node, because
+    // the StatefulSet's own rollout would wait for that spare forever. Learners go first, so that
+    // the new revision is tried on them before the voter gets it.
     if spare.is_empty() || members.voters.is_empty() {
         return None;
     }

@@ -16,11 +16,11 @@ use super::record::{Members, replicas_for};
 use super::snapshot::Snapshot;
 use crate::failure::{Failure, within};
 
-/// Set by the chart on its workloads. It holds the Helm value `replicas`. An admission policy
-/// rejects a number that would stop a server that is a raft member.
+/// An annotation that the chart sets on its workloads. It holds the Helm value `replicas`. An
+/// admission policy rejects a value that is too low to keep all raft members running.
 const REPLICAS: &str = "berth.io/replicas";
-/// Set by the chart on the servers' StatefulSet if Helm saw fewer than three nodes. The operator
-/// then scales the StatefulSet to match the nodes.
+/// An annotation that tells the operator to scale the servers' StatefulSet to the number of nodes.
+/// The chart sets it on the StatefulSet if Helm saw fewer than three nodes.
 const FOLLOWS_NODES: &str = "berth.io/follows-nodes";
 const OPERATOR: &str = "berth-operator";
 
@@ -30,8 +30,9 @@ struct Counts {
     wanted: usize,
     /// The number of nodes on which a server can run.
     nodes: usize,
-    /// The number of nodes whose kubelets are reporting. This limits the operators, because an
-    /// operator is evicted from a dead node whereas a server stays.
+    /// The number of nodes whose kubelets are reporting. The number of operators is limited to
+    /// this. An operator's pod is evicted from a dead node and then needs another one, whereas a
+    /// server's pod stays where it is.
     living_nodes: usize,
     /// The number of servers whose pods have a node.
     scheduled: usize,
@@ -45,8 +46,9 @@ impl Counts {
         self.nodes.min(self.wanted).max(self.needed)
     }
 
-    /// Returns the number of operators to run, either one or two. It rises to two only once a
-    /// second server is scheduled, which shows that a second node accepts Berth's pods.
+    /// Returns the number of operators to run, either one or two. It rises to two only after a
+    /// second server has been scheduled, because that proves that a second node accepts Berth's
+    /// pods.
     fn operators(&self, current: usize) -> usize {
         current
             .max(self.scheduled)
@@ -103,8 +105,8 @@ pub async fn follow_nodes(
     // Do not scale the servers during a manual restore, because `kubectl berth restore` starts them
     // one by one.
     if follows_nodes(set) && !is_being_restored {
-        // Do not shrink while a server's pod is being recreated, because that server may still have
-        // a PVC that must be discarded.
+        // Do not scale down while a server's pod is being recreated. That server may still have a
+        // PVC that has to be deleted first.
         let size = |current: usize| {
             counts.servers().max(if snapshot.servers.len() < current {
                 current.min(wanted)

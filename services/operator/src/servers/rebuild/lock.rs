@@ -1,5 +1,6 @@
-//! Manages the lock that automatic and manual rebuilds share. The lock also stores the operator's
-//! rebuild order, so that a new leading operator can continue the rebuild.
+//! Manages the lock that keeps an automatic rebuild and a manual one (with berthctl) from running
+//! at the same time. The lock also stores the details of the operator's rebuild, so that a new
+//! leading operator can continue it.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -18,13 +19,13 @@ use crate::servers::plan::Server;
 use crate::servers::record::Host;
 use crate::servers::snapshot::{Snapshot, Timers};
 
-/// How long a rebuild lock may appear unused before it is released. This is enough because berthctl
-/// records its progress right after taking the lock, and a server becomes ready right after
-/// rebuilding.
+/// A rebuild lock that appears unused for this long is released. A lock that is in use shows
+/// activity sooner. berthctl records its progress right after taking the lock, and a server becomes
+/// ready right after rebuilding.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
-/// How long berthctl's recorded progress may stay unchanged, while a server is ready, before the
-/// manual rebuild counts as over. berthctl waits at most five minutes for each of the two remaining
-/// servers.
+/// A manual rebuild counts as finished if a server is ready and berthctl has recorded no progress
+/// for this long. After the first server, berthctl waits at most five minutes for each of the other
+/// two.
 const STARTED_WITHIN: Duration = Duration::from_secs(600);
 const ORDER: &str = "order";
 
@@ -34,10 +35,11 @@ const ORDER: &str = "order";
 pub struct Lock {
     pub cluster: String,
     pub copy_revision: u64,
-    /// The node and volume on which the new cluster is created. No other volume is ever ordered to
-    /// create this cluster.
+    /// The node and volume of the server that creates the new cluster. The operator never tells a
+    /// server with another volume to create the same cluster.
     pub builder: Host,
-    /// True once the new cluster has had a leader. The order to rebuild is then withdrawn.
+    /// True once the new cluster has had a leader. From then on, the server is no longer told to
+    /// rebuild.
     pub is_built: bool,
     /// The uids of the other servers' PVCs. They are deleted once the new cluster has a leader.
     pub outdated_claims: Vec<String>,
@@ -57,7 +59,8 @@ impl Lock {
 
 impl Rebuilder<'_> {
     /// Reads the rebuild lock, and releases it if its holder is no longer rebuilding. `list` is the
-    /// member list from whichever leader answered, which may be the old cluster's.
+    /// member list from the leader that answered in this round. That leader may belong to the old
+    /// cluster.
     pub async fn update_lock(
         &mut self,
         snapshot: &Snapshot,

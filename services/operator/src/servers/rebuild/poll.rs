@@ -1,8 +1,8 @@
-//! Polls the agents before a rebuild, in case one of them still reaches a leader or has seen newer
-//! state than Kubernetes has.
+//! Asks all nodes whether they object to a rebuild. A node objects if its agent still reaches a
+//! leader, or if it has seen newer state than Kubernetes now has.
 //!
-//! The agents do not listen on a network port. So the poll is published in the ConfigMap that every
-//! node watches, and a node objects by creating an event.
+//! The agents do not listen on a network port. So the question is published in a ConfigMap that
+//! every node watches, and a node objects by creating an event.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -25,20 +25,23 @@ use crate::servers::hosts::CONFIG_MAP;
 use crate::servers::snapshot::Timers;
 use berth_operator_node::files;
 
-/// Set by the operator on the ConfigMap berth-hosts before a rebuild. It names the event that a
-/// node creates to object to the rebuild, for example if its agent still reaches a leader.
+/// The annotation with which the operator asks the nodes whether they object to a rebuild. It is
+/// set on the ConfigMap berth-hosts, and its value is an event name. A node objects by creating
+/// that event, for example if its agent still reaches a leader.
 const POLL: &str = "berth.io/leader-poll";
-/// Set by the operator on the ConfigMap berth-hosts. It holds the time at which the servers last
-/// moved, in milliseconds since 1970. The nodes remember it, and so can detect a restore of etcd.
+/// An annotation that the operator sets on the ConfigMap berth-hosts. It holds the time at which
+/// the servers last moved, in milliseconds since 1970. Each node remembers the newest value, so an
+/// older value tells it that etcd was restored from a backup.
 const MOVED_AT: &str = "berth.io/members-moved-at";
-/// How long a poll waits for objections. Each node checks its agent several times in this period.
-/// It is also the interval between two polls.
+/// How long the operator waits for nodes to object to a rebuild. Each node checks its agent several
+/// times in this period. If a node objects, the operator asks again and waits another period.
 const OPEN_FOR: Duration = Duration::from_secs(30);
 /// The timeout for asking the local agent whether it has a leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// Starts a poll of the agents, or checks the current one. Returns the reason why the rebuild must
-/// wait, or `None` once a poll has run for its full time without an objection.
+/// Asks the nodes whether they object to a rebuild, or checks the answers if it has already asked.
+/// Returns the reason why the rebuild must wait. Returns `None` once no node has objected for the
+/// whole of `OPEN_FOR`.
 pub(super) async fn objection(apis: &Apis, timers: &mut Timers) -> Result<Option<String>, Failure> {
     let mut map = apis.map(CONFIG_MAP).await?;
     let mut cause =
@@ -61,8 +64,9 @@ pub(super) async fn objection(apis: &Apis, timers: &mut Timers) -> Result<Option
     Ok(Some(cause))
 }
 
-/// Records in the ConfigMap `berth-hosts` that the raft members have moved. The nodes remember this
-/// timestamp, and so can detect a later restore of etcd.
+/// Records the current time in the ConfigMap `berth-hosts`, as the time at which the raft members
+/// last moved. Each node remembers the newest such time. If it later sees an older one, it knows
+/// that etcd was restored from a backup.
 pub async fn stamp(apis: &Apis) -> Result<(), Failure> {
     let mut map = apis.map(CONFIG_MAP).await?;
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
@@ -76,9 +80,9 @@ fn moved_at(map: &ConfigMap) -> Option<u64> {
     map.annotations().get(MOVED_AT)?.parse().ok()
 }
 
-/// Returns true if the ConfigMap's timestamp of the last server move is older than the newest one
-/// that this node has seen, which means that etcd was restored. The newest timestamp is kept in
-/// `file`.
+/// Returns true if etcd was restored from a backup. The ConfigMap records when the servers last
+/// moved, and this node keeps the newest such time in `file`. After a restore, the ConfigMap's time
+/// is older than the one in the file.
 fn has_gone_back(map: &ConfigMap, file: &Path) -> Result<bool, TaskError> {
     let Some(stamp) = moved_at(map) else {
         return Ok(false);
@@ -96,8 +100,9 @@ pub(super) async fn close(apis: &Apis) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs forever on a node, and objects to a rebuild poll if the agent still has a leader or etcd
-/// was restored. `hosts` provides the current ConfigMap `berth-hosts`.
+/// Runs forever on a node, and answers when the operator asks whether it may rebuild the cluster.
+/// The node objects if its agent still reaches a leader, or if etcd was restored. `hosts` provides
+/// the current ConfigMap `berth-hosts`, which carries the question.
 pub async fn answer(
     arguments: &Arguments,
     node: &str,

@@ -24,8 +24,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// The most probes that run concurrently.
 const PROBES_AT_ONCE: usize = 512;
 
-/// Probes the `machines` whose Nodes no longer exist, skipping addresses that existing Nodes use.
-/// Returns a message if one of them still presents its own certificate.
+/// Checks whether any of `machines` is still running although its Node was deleted. Returns a
+/// message for the user if one of them answers with its own TLS certificate. Addresses that now
+/// belong to existing Nodes are skipped.
 pub async fn living_machine(
     machines: BTreeMap<String, Vec<String>>,
     existing: &[Arc<Node>],

@@ -12,10 +12,11 @@ use crate::servers::snapshot::{Snapshot, Timers};
 use crate::servers::{nodes, placement};
 
 /// How long the voters' Nodes must stay deleted, or their disks empty, before a rebuild starts. It
-/// is longer than a lease, and longer than Kubernetes takes to delete a missing Node's pods.
+/// is longer than a lease lasts, and longer than Kubernetes takes to delete the pods of a missing
+/// Node.
 pub const DELETED_FOR: Duration = Duration::from_secs(120);
 
-/// Describes a loss of data that leaves the remaining voters without a majority.
+/// Describes a loss of server data after which the remaining voters are too few to form a majority.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Loss {
     /// The nodes that held voters' volumes, and that have been deleted or whose disks are now
@@ -76,7 +77,8 @@ impl Loss {
         timers.lasted(&format!("{:?} are lost", self.lost_nodes))
     }
 
-    /// Returns advice that names the manual recovery command that loses the least data.
+    /// Returns advice for the user on how to recover manually. It names the command that loses the
+    /// least data.
     pub fn advice(&self) -> String {
         match self.remaining.first() {
             Some(name) => {
@@ -113,8 +115,9 @@ impl Loss {
     }
 }
 
-/// Explains why the servers have no leader when no loss of data can be proven, and describes their
-/// disks. Returns `None` unless some server reports that it is not running on its data.
+/// Explains why the servers have no leader, for the case that the operator cannot prove that data
+/// was lost. The message includes the state of each server's disk. Returns `None` if all servers
+/// that answered are running on their data.
 pub fn standstill(snapshot: &Snapshot) -> Option<String> {
     let disks = snapshot.servers.iter().flat_map(|server| &server.disk);
     disks.clone().find(|disk| disk.state != State::Running)?;
@@ -133,8 +136,9 @@ pub fn standstill(snapshot: &Snapshot) -> Option<String> {
     ))
 }
 
-/// Returns true if the data folder recorded in `host` may still exist, regardless of which PVC its
-/// server uses now. That is the case if its node reports the folder or is unreachable.
+/// Returns true if the data folder that is recorded in `host` may still exist, because its node
+/// either reports the folder or is unreachable. It does not matter whether the server has since
+/// moved to another PVC.
 fn may_remain(snapshot: &Snapshot, host: &Host) -> bool {
     let mut all = snapshot.inventory.data.iter();
     host.is_local
@@ -155,14 +159,15 @@ pub fn may_build(snapshot: &Snapshot, builder: &Host, timers: &mut Timers) -> bo
         .servers
         .iter()
         .any(|server| server.claim.uid() == builder.claim_uid);
-    // Wait only briefly for a missing builder, because confirming the loss again takes another two
-    // minutes.
+    // If the rebuilding server is missing, wait only briefly for it. Choosing another one requires
+    // confirming the loss of data again, which takes two more minutes.
     has_claim && !is_deleted(snapshot, builder)
         || timers.lasted("the builder is missing") < DELETED_FOR / 4
 }
 
-/// Returns the reason why the rebuild needs an administrator, or `None` if the operator may start
-/// it. `problem` is the reason why the copy of the ledger is out of date, if it is.
+/// Returns the reason why only an administrator may start the rebuild, or `None` if the operator
+/// may start it. `problem` explains why the ledger's copy in Kubernetes is out of date, and is
+/// empty if the copy is current.
 pub fn needs_a_person(is_enabled: bool, copy: &LedgerCopy, problem: &str) -> Option<String> {
     if !is_enabled {
         Some("the Helm value server.autoRebuild is false".to_owned())
