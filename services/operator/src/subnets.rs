@@ -1,10 +1,12 @@
-//! Creates VSwitch and NodePool objects from the Helm values, and the ConfigMap `berth-cluster`,
-//! which records that the cluster has been created.
+//! Creates VSwitch and NodePool objects from the Helm values. Before that, it creates the ConfigMap
+//! `berth-cluster`, which records that the servers have formed a cluster.
 //!
-//! The ConfigMap is created first. A server that has lost its data reads it at startup, and then
-//! copies the data from the other servers. Without it, the servers would create a second cluster
-//! and assign the same addresses again. No address is assigned before a subnet exists, so starting
-//! over loses nothing until then.
+//! A server that has lost its data reads this ConfigMap at startup, and then copies the data from
+//! the other servers. Without the ConfigMap, it could create a second cluster, which would assign
+//! the same addresses again.
+//!
+//! This is why the ConfigMap is created before any subnet. Until a subnet exists, no address is
+//! assigned, so a second cluster would do no harm.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -35,7 +37,8 @@ const BEGIN_EVERY: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 const OPERATOR: &str = "berth-operator";
-/// The end of the message with which the VSwitch CRD rejects a change of zone or IP family.
+/// The last words of the error message with which the VSwitch CRD rejects a change of zone or IP
+/// family.
 const IMMUTABLE: &str = "create another vSwitch";
 
 /// A subnet or node pool from the Helm values: its name, and the spec for its object.
@@ -198,8 +201,8 @@ async fn apply(
 }
 
 /// Returns true if a VSwitch object from the Helm values can safely be deleted and recreated. That
-/// is the case if it was never applied to the ledger, or if no subnet has any pod, claim or
-/// reservation yet.
+/// is the case if it was never applied to the ledger. It is also the case while all subnets are
+/// unused, with no pods, claims or reservations.
 async fn is_replaceable(object: &DynamicObject, berth: &Client) -> Result<bool, Trouble> {
     if !is_managed(object) || is_paused(object) {
         return Ok(false);

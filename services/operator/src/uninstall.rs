@@ -1,4 +1,5 @@
-//! The hooks of `helm uninstall`, which make Berth's parts end in the right order.
+//! Implements the hooks of `helm uninstall`, which stop and remove Berth's components in the right
+//! order.
 
 mod cleanup;
 mod leftovers;

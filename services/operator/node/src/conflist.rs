@@ -6,8 +6,11 @@ use std::path::Path;
 use berth_conventions::beside::{Beside, Serve};
 use serde_json::Value;
 
-/// The CNI reference plugins that users commonly chain. Older releases kept no copy of what they
-/// installed, so without such a copy these plugins are assumed to be Berth's entries.
+/// The CNI reference plugins that users commonly chain after Berth's plugin.
+///
+/// Berth keeps a copy of the configuration that it installed, to tell its own entries from those
+/// that other programs add. Older releases kept no such copy. If it is missing, Berth assumes that
+/// it installed these plugins itself.
 const USUALLY_CHAINED: [&str; 6] = ["bandwidth", "firewall", "portmap", "sbr", "tuning", "vrf"];
 /// The names of the default networks that container runtimes ship with.
 const RUNTIME_NETWORKS: [&str; 3] = ["containerd-net", "crio", "podman"];
@@ -24,8 +27,11 @@ pub fn main_plugin(configuration: &Value) -> &Value {
 }
 
 /// Returns the new contents for the installed file: `ours`, followed by the plugins that other
-/// programs have added. Returns `None` if no change is needed. `previous` is what Berth installed
-/// last, which distinguishes a plugin that Berth has dropped from one that another program added.
+/// programs have added. Returns `None` if no change is needed.
+///
+/// `previous` is the configuration that Berth installed last. An installed plugin that is missing
+/// from `ours` is removed if it was in `previous`. Otherwise another program added it, and it is
+/// kept.
 pub fn updated(installed: &Value, previous: Option<&Value>, ours: &Value) -> Option<Value> {
     let has = |conflist, plugin: &Value| {
         let mut all = plugins(conflist).iter();
@@ -52,8 +58,8 @@ pub fn updated(installed: &Value, previous: Option<&Value>, ours: &Value) -> Opt
     Some(updated)
 }
 
-/// Returns true if `ours` makes Berth serve more pods than the installed file does, and so takes
-/// pods from the other pod network.
+/// Returns true if replacing the `installed` configuration with `ours` would make Berth serve pods
+/// that now use the other pod network.
 pub fn widens(installed: &Value, ours: &Value) -> bool {
     let [old, new] = [installed, ours].map(|conflist| {
         Beside::parse(&conflist["plugins"][0]["beside"]).map_or(Serve::All, |beside| beside.serve)
@@ -61,9 +67,11 @@ pub fn widens(installed: &Value, ours: &Value) -> bool {
     old != new && (old == Serve::None || new == Serve::All)
 }
 
-/// Returns the installed configuration with only its `beside` key updated from `ours`. Returns
-/// `None` if that would change nothing, or if the change needs the agent's checks first, for
-/// example because Berth would serve more pods.
+/// Updates only the `beside` key of the installed configuration, which controls how Berth shares
+/// the node with another pod network. The new value comes from `ours`.
+///
+/// Returns `None` if that would change nothing. Also returns `None` if the agent must check the
+/// change first, for example because Berth would serve more pods.
 pub fn with_beside(mut installed: Value, ours: &Value) -> Option<Value> {
     let wanted = &ours["plugins"][0];
     let beside = wanted.get("beside").filter(|_| !widens(&installed, ours))?;
@@ -77,7 +85,7 @@ pub fn with_beside(mut installed: Value, ours: &Value) -> Option<Value> {
 }
 
 /// Returns true if the CNI configuration provides a cluster-wide pod network. Loopback and the
-/// runtimes' default networks do not count, because they cannot reach other nodes.
+/// container runtimes' default networks do not count, because their pods cannot reach other nodes.
 pub fn is_cluster_network(other: &Value) -> bool {
     main_plugin(other)["type"]
         .as_str()
@@ -85,9 +93,9 @@ pub fn is_cluster_network(other: &Value) -> bool {
         && !RUNTIME_NETWORKS.iter().any(|name| other["name"] == *name)
 }
 
-/// Returns true if pods that use the configuration `other` end up in Berth's network. That is the
-/// case if it embeds a copy of Berth's main plugin, or if it is a Multus configuration that names
-/// Berth's network or file.
+/// Returns true if pods that use the CNI configuration `other` end up in Berth's network. That is
+/// the case if `other` contains a copy of Berth's main plugin, or is a Multus configuration that
+/// names Berth's network or file.
 pub fn leads_to(other: &Value, ours: &Value, our_file: &Path) -> bool {
     let main = &ours["plugins"][0];
     let is_copy = main["type"].is_string()

@@ -1,5 +1,5 @@
-//! Helper commands that the Helm chart runs around the agent. They set up mounts before the agent
-//! starts, and order the steps of `helm uninstall`.
+//! Helper commands that the Helm chart runs before the agent. They set up the mounts that the agent
+//! needs, on the node and in its own container.
 
 mod mounts;
 mod prepare;
@@ -15,7 +15,8 @@ pub struct DataPath {
     /// The --data-path value that the agent runs with
     #[arg(long = "data-path", env = "BERTH_AGENT_DATA_PATH", ignore_case = true, value_parser = ["auto", "v1", "v2"])]
     pub chosen: Option<String>,
-    /// The cluster's recorded data path, which --data-path overrides
+    /// The data path that the operator has recorded for the cluster; used if --data-path is not
+    /// given
     #[arg(long = "recorded-data-path", env = "BERTH_RECORDED_DATA_PATH", default_value = "v1", ignore_case = true, value_parser = ["auto", "v1", "v2"])]
     pub recorded: String,
     /// Whether the agent runs with --ipam-only

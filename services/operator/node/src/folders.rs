@@ -12,8 +12,9 @@ use super::{Node, conflist};
 use crate::files::{self, WriteError, read_json};
 
 const BIN_DIR: &str = "/opt/cni/bin";
-/// The file that lists Berth's installed files on this node, one path per line, for
-/// `berth-agent clean-up`. No container that has a Kubernetes token can write to it.
+/// The file that lists the files Berth has installed on this node, one path per line.
+/// `berth-agent clean-up` reads it to know what to remove. No container that has a Kubernetes token
+/// can write to it.
 const INSTALLED: &str = "/var/lib/cni/berth-files";
 
 /// The folders from which the container runtime loads CNI configurations and plugins.
@@ -60,9 +61,11 @@ impl Folders {
         paths.any(|path| path.symlink_metadata().is_ok())
     }
 
-    /// Returns an error if the configuration needs a plugin that the runtime would not find,
-    /// because no pod could then start or stop. If the folders are only the defaults, it instead
-    /// checks that they contain the existing network's plugin.
+    /// Returns an error if Berth's CNI configuration needs a plugin that the runtime would not
+    /// find. Installing such a configuration would keep all pods from starting or stopping.
+    ///
+    /// If the runtime's folders are unknown and the defaults are assumed, the check is different.
+    /// It verifies the guess by looking for the existing network's plugin in those folders.
     pub fn check_programs(&self, ours: &Value, target: &Path) -> Result<(), String> {
         let folders = Vec::from_iter(
             self.bin_dirs
@@ -102,8 +105,9 @@ impl Folders {
     }
 }
 
-/// Adds `paths` to the node's list of installed files. Symlinks in their folders are resolved
-/// first, because the clean-up accesses the node's root from inside a container.
+/// Adds `paths` to the node's list of installed files. Symlinks in the parent folders are resolved
+/// first. The clean-up reads the node's files from inside a container, where an absolute symlink
+/// would point to the wrong place.
 pub fn record(paths: &[PathBuf]) -> Result<(), WriteError> {
     let list = Path::new(INSTALLED);
     let mut lines = BTreeSet::from_iter(files::read(list).lines().map(|line| format!("{line}\n")));

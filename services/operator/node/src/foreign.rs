@@ -1,5 +1,5 @@
-//! Detects when this node's pods get another network's CNI configuration instead of Berth's. The
-//! runtime silently uses the first file in name order.
+//! Detects when this node's pods get another network's CNI configuration instead of Berth's. This
+//! can go unnoticed, because the container runtime simply uses the file whose name sorts first.
 
 use std::fs;
 use std::path::Path;
@@ -14,9 +14,9 @@ use crate::files::read_json;
 
 const CILIUM_ADVICE: &str = "set Cilium's Helm value cni.exclusive=false, and let Berth's network.file sort before Cilium's file";
 
-/// Explains why new pods do not use the CNI configuration that Berth installed as `file`, or
-/// returns `None` if there is no problem. `loaded` is the configuration that the runtime reports it
-/// has loaded, if known.
+/// Checks that new pods use the CNI configuration that Berth installed as `file`. Returns an
+/// explanation if they do not. `loaded` is the configuration that the container runtime has loaded,
+/// if the runtime reports it.
 pub fn problem(file: &Path, loaded: Option<&Value>) -> Option<String> {
     let folder = file.parent()?;
     let all = configurations(folder);
@@ -69,9 +69,9 @@ pub fn problem(file: &Path, loaded: Option<&Value>) -> Option<String> {
     })
 }
 
-/// Returns the name of the other network's configuration file that would lose pods if `ours` were
-/// installed at `target`. Returns `None` if there is no such file, or if Berth already serves those
-/// pods.
+/// Checks whether installing `ours` at `target` would take new pods away from another pod network.
+/// If so, returns the name of that network's configuration file. Returns `None` if there is no such
+/// network, or if Berth already serves those pods.
 pub fn displaced(ours: &Value, target: &Path) -> Option<String> {
     let mut all = configurations(target.parent()?);
     if conflist::widens(&read_json(target), ours) {
@@ -91,7 +91,8 @@ pub fn displaced(ours: &Value, target: &Path) -> Option<String> {
 }
 
 /// Returns an error if Berth runs beside another network and its file would sort before Multus'
-/// file. berth-cni passes pods directly to the other network, so Multus would be bypassed.
+/// file. The runtime would then call berth-cni instead of Multus. berth-cni passes pods directly to
+/// the other network, so they would lose their secondary interfaces.
 pub fn check_order(ours: &Value, target: &Path) -> Result<(), String> {
     let all = configurations(target.parent().unwrap_or(target));
     let mut others = all.iter().filter(|file| *file != target);

@@ -4,7 +4,8 @@
 //! Most of this code runs in privileged containers that have no Kubernetes token, so the crate
 //! knows nothing of the Kubernetes API. Start reading at [`installer`].
 
-// The standard macros panic when their reader goes away; see berth_conventions::output.
+// `println!` and `eprintln!` panic if their pipe is closed. Use `berth_conventions::output`
+// instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod data_path;

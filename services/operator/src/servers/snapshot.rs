@@ -19,23 +19,25 @@ use super::votes::{Layout, Place, Replica, Role};
 use super::{is_ready, node_of, nodes, scale};
 use crate::failure::{Failure, within};
 
-/// How long to wait before reacting to a deleted Node or to exactly two voters. In this time, an
-/// administrator can undo the deletion by restarting the kubelet, or finish a membership change.
+/// How long the operator waits before it reacts to a deleted Node, or to a cluster that has exactly
+/// two voters. The wait gives an administrator time to undo the deletion by restarting the kubelet,
+/// or to finish a manual membership change.
 const GRACE: Duration = Duration::from_secs(30);
-/// How long a server may wait for a node before the free nodes stop counting as spares. Such nodes
-/// may be full, or in the wrong zone.
+/// If a server stays unscheduled for this long although there are free nodes, those nodes are no
+/// longer considered available for servers. They may be full, or in the wrong zone.
 const SCHEDULED_WITHIN: Duration = Duration::from_secs(60);
-/// How long a drain of all nodes waits for new nodes to appear. The wait protects the ledger's
-/// history, which would be lost with the last server.
+/// When all nodes are drained, the operator waits this long for new nodes before it lets the last
+/// servers go. The ledger's history would be lost with the last server.
 const NEW_NODES_WITHIN: Duration = Duration::from_secs(120);
 /// How long a free node may take to become ready. After that it is considered broken, and no longer
-/// counts as a spare.
+/// counts as available for a server.
 const READY_WITHIN: Duration = Duration::from_secs(180);
 /// The most raft log entries by which a member may lag and still count as healthy.
 const LAG_MAX: u64 = 1_000;
 
-/// Measures how long named conditions have held across consecutive rounds. A condition's timer
-/// restarts if a round does not record it, including when that round fails early.
+/// Measures how long named conditions have been true across consecutive rounds. A condition's timer
+/// restarts if any round does not record it. That also happens if the round fails before it checks
+/// the condition.
 #[derive(Default)]
 pub struct Timers {
     previous: BTreeMap<String, Instant>,
@@ -200,8 +202,8 @@ impl Snapshot {
         })
     }
 
-    /// Returns the servers' `--min-voters` setting. The leader promotes learners only once that
-    /// gives at least this many voters.
+    /// Returns the servers' `--min-voters` setting. The leader promotes learners only when the
+    /// result would be at least this many voters.
     pub fn min_voters(&self) -> usize {
         let mut variables = self
             .template
@@ -215,8 +217,9 @@ impl Snapshot {
             .unwrap_or(1)
     }
 
-    /// Builds the membership to record from the leader's member list. A member that is not ready,
-    /// or not in contact with the leader, keeps its previously recorded host.
+    /// Builds the membership to store in Kubernetes, from the leader's member list. Each member's
+    /// host is updated only if the member is ready and in contact with the leader. Otherwise it
+    /// keeps the host in `recorded`.
     pub fn members(&self, list: &ListMembersResponse, recorded: &Members) -> Members {
         let mut members = Members::listed(&list.members);
         for name in members.voters.union(&members.learners) {
@@ -233,8 +236,9 @@ impl Snapshot {
         members
     }
 
-    /// Derives the input for deciding where the raft votes belong. `list` is the leader's member
-    /// list. Without it, no server counts as healthy.
+    /// Summarizes the state of the servers and nodes, from which the operator decides which servers
+    /// should be raft voters. `list` is the leader's member list. Without it, no server counts as
+    /// healthy.
     pub fn layout(
         &self,
         members: &Members,
@@ -244,8 +248,8 @@ impl Snapshot {
         let mut names =
             BTreeSet::from_iter(self.servers.iter().map(|server| server.pod.name_any()));
         names.extend(members.voters.union(&members.learners).cloned());
-        // An initial member that never started has a vote but no name. While one exists, no server
-        // counts as healthy.
+        // A member that was listed when the cluster was created, but never started, is a voter
+        // without a name. While such a voter exists, no server counts as healthy.
         let has_nameless_voter =
             list.is_some_and(|list| named(list, "").any(|one| one.role == "voter"));
         let replica = |name: String| {
@@ -298,14 +302,14 @@ impl Snapshot {
         }
     }
 
-    /// Returns true if the operator can put a server on any of the nodes' data folders. For that,
-    /// it must provision the volumes itself and be able to list the folders.
+    /// Returns true if the operator can start a server on any data folder of any node. For that,
+    /// the operator must provision the volumes itself, and must be able to list the nodes' folders.
     pub fn can_place(&self) -> bool {
         self.inventory.is_surveyed && self.makes_volumes
     }
 
-    /// Returns true if the StatefulSet should shrink, because a server has been waiting for a node,
-    /// and no node is free or likely to come back.
+    /// Returns true if the StatefulSet should be scaled down. That is the case if a server has been
+    /// waiting for a node for some time, no node is free, and none is likely to come back.
     fn must_shrink(&self, timers: &mut Timers) -> bool {
         let may_return = self
             .node(|node| nodes::is_cordoned(node) || nodes::is_silent(node))
@@ -330,8 +334,9 @@ impl Snapshot {
         let node = match members.hosts.get(name) {
             _ if server.is_placed() => self.node_for(server),
             Some(host) => self.node(|node| host.is(node)),
-            // A member without a recorded host is treated as having lost its Node. An earlier
-            // release recorded no hosts, and deleted a server's PVC when its Node was deleted.
+            // Treat a member without a recorded host as if its Node had been deleted. This state
+            // comes from an earlier release, which recorded no hosts and deleted a server's PVC
+            // when its Node was deleted.
             None if members.contains(name) => None,
             None => return Place::Nowhere,
         };
@@ -347,8 +352,8 @@ impl Snapshot {
     }
 }
 
-/// Returns the raft members with this name. There are two while an empty server is replacing the
-/// voter of the same name.
+/// Returns the raft members with this name. There can be two: a server that has lost its data joins
+/// as a new member, and then replaces the old voter of the same name.
 pub fn named<'a>(list: &'a ListMembersResponse, name: &'a str) -> impl Iterator<Item = &'a Member> {
     list.members
         .iter()
@@ -360,7 +365,8 @@ fn is_heard(list: &ListMembersResponse, member: &Member) -> bool {
 }
 
 /// Returns true if the member is in contact with the leader, has nearly all of the raft log, and
-/// has the complete history. A member reports history revision 0 while a part is missing.
+/// has the ledger's complete history. A member reports a `history_revision` of 0 while part of the
+/// history is missing.
 fn is_caught_up(list: &ListMembersResponse, member: &Member) -> bool {
     let has_log = member.id == list.leader_id
         || list

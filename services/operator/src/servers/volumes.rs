@@ -1,6 +1,7 @@
-//! Provisions the servers' volumes as folders on the nodes that the scheduler has chosen. Another
-//! provisioner cannot be used for this: its pod would need an address, and no address is available
-//! until the servers have their volumes.
+//! Provisions the servers' volumes as folders on the nodes that the scheduler has chosen.
+//!
+//! An ordinary provisioner would cause a deadlock. Its pod would need an IP address from the
+//! servers, and the servers cannot start without their volumes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -51,15 +52,15 @@ pub async fn provision(apis: &Apis) -> Result<(), Failure> {
         if placement.is_none() && has_a_member(apis, &hostname, &claims, &members).await? {
             continue;
         }
-        // Name a new folder after the PVC's uid, so that deleting a PVC results in an empty volume
-        // next time.
+        // Name a new folder after the PVC's uid. A recreated PVC has a new uid, so it gets an empty
+        // folder.
         let name = match placement {
             Some(own) if !own.folder.is_empty() => own.folder.clone(),
             _ => format!("pvc-{}", claim.uid().unwrap_or_default()),
         };
-        // Each folder has exactly one PersistentVolume, with the same name, so Kubernetes never
-        // gives a folder to two pods. If a released one exists, delete it now and recreate it in a
-        // later round.
+        // Each folder has at most one PersistentVolume, which has the folder's name. This keeps
+        // Kubernetes from giving one folder to two pods. If that volume already exists but is
+        // released, delete it now, and a later round recreates it.
         if let Some(former) = within(apis.volumes.get_opt(&name)).await? {
             if former
                 .status

@@ -1,9 +1,12 @@
-//! Decides where the raft votes belong: three voters if there are three usable nodes, and otherwise
-//! one. This module does no I/O.
+//! Decides which servers should be raft voters: three if there are three usable nodes, and
+//! otherwise one. This module does no I/O.
 //!
 //! Each step depends only on the current state, so a new leading operator can finish what another
-//! began. The leader adds the second and third voter by itself, and lets an empty server replace
-//! the voter with the same name.
+//! began.
+//!
+//! The leading server makes two kinds of change without the operator. It promotes the second and
+//! third voter. It also lets a server that has lost its data replace the old voter of the same
+//! name.
 
 /// The state of the node that a server runs on, or last ran on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,7 +19,7 @@ pub enum Place {
     /// The Node was deleted long enough ago that the deletion is unlikely to be a mistake.
     Deleted,
     /// The node is unreachable, was only just deleted, or cannot run the server for another reason.
-    /// This state never causes a vote to move.
+    /// The operator never changes the voters because of this state.
     Doubtful,
 }
 
@@ -26,7 +29,7 @@ pub enum Role {
     Learner,
 }
 
-/// The state of one server, as input for deciding where the raft votes belong.
+/// The state of one server, from which the operator decides which servers should be raft voters.
 #[derive(Clone, Debug, Default)]
 pub struct Replica {
     pub name: String,
@@ -49,10 +52,10 @@ pub struct Replica {
 pub struct Layout {
     /// All servers, ordered by name.
     pub replicas: Vec<Replica>,
-    /// True if a node that could run a server has none.
+    /// True if some node could run a server but does not have one.
     pub has_spare_node: bool,
-    /// True if the only spare nodes are not ready yet. They may be broken, so no voter gives up its
-    /// data to move there.
+    /// True if there are spare nodes for servers, but none of them is ready yet. They may turn out
+    /// to be broken, so the operator does not discard a voter's data to move it to one of them.
     pub is_spare_starting: bool,
     /// True if a server's pod will never get a node, so the StatefulSet must shrink. `helm --wait`
     /// would otherwise wait for that pod.
@@ -60,11 +63,11 @@ pub struct Layout {
     /// True if the last usable node became unusable only recently, so an autoscaler may still be
     /// starting new ones.
     pub expects_nodes: bool,
-    /// True if an operator's pod is waiting for a node, which is evidence of a drain and not just a
-    /// cordon.
+    /// True if an operator's pod is waiting for a node. This suggests that the cordoned nodes are
+    /// also being drained.
     pub is_operator_evicted: bool,
-    /// True if there have been exactly two voters for longer than a manual membership change takes,
-    /// although the servers are configured for more.
+    /// True if the cluster has been left with exactly two voters, although it is configured for
+    /// more. It becomes true only after the time that a manual membership change would take.
     pub is_pair_overdue: bool,
 }
 
@@ -106,8 +109,8 @@ impl Layout {
         change.or_else(|| self.replicas.iter().find_map(|replica| self.tidy(replica)))
     }
 
-    /// Returns true if the server's eviction must be blocked, because it would stop the cluster
-    /// although its vote can be moved first.
+    /// Returns true if this server must not be evicted yet. That is the case if evicting it now
+    /// would stop the cluster, but the operator can prevent that by changing the voters first.
     pub fn must_stay(&self, replica: &Replica) -> bool {
         match self.voters()[..] {
             [_] if replica.is_voter() => self.has_room(),
@@ -117,9 +120,11 @@ impl Layout {
         }
     }
 
-    /// Returns an unscheduled server and the highest-numbered member, whose data it should take
-    /// over so that the StatefulSet can shrink. A voter is renamed this way only if it is the only
-    /// member, because a learner would not find it afterwards. Otherwise it hands its vote over
+    /// Returns two servers: one that has no node, and the raft member with the highest ordinal. The
+    /// first should take over the member's data, so that the StatefulSet can be scaled down.
+    ///
+    /// A voter's data is moved in this way only if it is the only member, because a learner would
+    /// not find the voter under its new name. Otherwise the voter hands its vote to a learner
     /// instead.
     pub fn renaming(&self) -> Option<[&Replica; 2]> {
         let members = self
@@ -131,9 +136,12 @@ impl Layout {
             .filter(|[_, highest]| !highest.is_voter() || members == 1)
     }
 
-    /// Returns an unscheduled server and the highest-numbered member, if that member's ordinal
-    /// prevents the StatefulSet from shrinking to drop the unscheduled one. It requires a single
-    /// voter, and that all members are healthy.
+    /// Finds a gap in the servers' ordinals that keeps the StatefulSet from being scaled down.
+    /// Scaling down removes the highest ordinal. That is not possible if the highest server is a
+    /// raft member and a lower one is the server without a node.
+    ///
+    /// Returns the server without a node, and the highest server. Returns `None` unless there is a
+    /// single voter and all members are healthy.
     fn gap(&self) -> Option<[&Replica; 2]> {
         let (highest, lower) = self.replicas.split_last()?;
         let waiting = lower
@@ -171,9 +179,11 @@ impl Layout {
             .then(|| Step::Promote(heir.name.clone()))
     }
 
-    /// Returns the step that removes one of two voters, if it is leaving or no third voter can be
-    /// added. A cluster with two voters stops if either fails, so that state is only a stage on the
-    /// way to one or three.
+    /// In a cluster with two voters, returns the step that removes one of them. A voter is removed
+    /// if its node is going away, or if no third voter can be added.
+    ///
+    /// A cluster with two voters stops if either one fails. So it should have two only briefly, on
+    /// the way to one or three.
     fn end_pair(&self) -> Option<Step> {
         let keeper = self.keeper()?;
         let other = self
@@ -206,8 +216,9 @@ impl Layout {
             .then(|| Step::Remove(absent.name.clone()))
     }
 
-    /// Returns the voter to keep when the cluster shrinks to one. It is the suitable healthy voter
-    /// with the lowest ordinal, so that the StatefulSet can shrink.
+    /// Returns the voter to keep when the cluster shrinks to one voter. Among the healthy voters on
+    /// suitable nodes, it is the one with the lowest ordinal, so that the StatefulSet can be scaled
+    /// down.
     fn keeper(&self) -> Option<&Replica> {
         let voters = self.voters();
         let place = if voters.iter().all(|one| one.is_leaving()) {
@@ -220,8 +231,9 @@ impl Layout {
             .find(|one| one.is_healthy && one.place == place)
     }
 
-    /// Returns the step that frees a non-voting server from a node that it cannot return to, or
-    /// that deletes the PVC of a removed member.
+    /// Returns a clean-up step for a server that is not a voter, if one is needed. If the server
+    /// cannot return to its node, it is removed from the membership and then loses its PVC. The PVC
+    /// of a member that was removed on purpose is deleted too.
     fn tidy(&self, replica: &Replica) -> Option<Step> {
         let name = replica.name.clone();
         let is_stranded =

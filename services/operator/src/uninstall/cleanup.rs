@@ -1,7 +1,8 @@
-//! Tracks and deletes the DaemonSet that cleans up the nodes after an uninstall. Each of its pods
-//! becomes ready once no pod on its node uses Berth, and removes Berth's remaining state when it is
-//! stopped. So the DaemonSet must stay until all its pods are ready, which can be long after
-//! `helm uninstall`.
+//! Tracks and deletes the DaemonSet that cleans up the nodes after an uninstall.
+//!
+//! A clean-up pod becomes ready once no other pod on its node uses Berth. When the clean-up pod is
+//! stopped, it removes Berth's remaining state from the node. So the DaemonSet must not be deleted
+//! until all its pods are ready, which can be long after `helm uninstall`.
 
 use std::time::Duration;
 
@@ -23,12 +24,14 @@ use crate::failure::{Failure, within};
 /// The name of the clean-up DaemonSet, and also of its ServiceAccount, Role and RoleBinding.
 pub(super) const NAME: &str = "berth-cleanup";
 const SELECTOR: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=cleanup";
-/// The name of the init container whose termination message is the number of pods on its node that
-/// still use Berth.
+/// The name of the clean-up pod's init container. Its termination message is the number of pods on
+/// the node that still use Berth.
 const START: &str = "start";
-/// The longest delay between two checks of the DaemonSet. Every node polls, possibly for days, so
-/// the delay grows over time. The last node to become ready has only just started polling, so it
-/// still checks often.
+/// The longest delay between two checks of whether all clean-up pods are ready.
+///
+/// Each ready clean-up pod repeats this check, possibly for days, so the delay grows over time.
+/// This does not slow down the end: the last pod to become ready has only just started checking, so
+/// its delay is still short.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// How far the clean-up DaemonSet has progressed.
@@ -177,8 +180,9 @@ async fn delete_if_ready(kubernetes: &Client) -> Result<bool, Failure> {
     if unready(&set) != Some(0) {
         return Ok(false);
     }
-    // Make the DaemonSet the owner of its RBAC objects, so that the garbage collector deletes them.
-    // This pod cannot: deleting one of them would remove its permission to delete the others.
+    // Make the DaemonSet the owner of its RBAC objects, so that the garbage collector deletes them
+    // along with it. This pod cannot delete them itself: after deleting one, it would no longer
+    // have permission to delete the others.
     let owned = Patch::Merge(json!({"metadata": {"ownerReferences": [set.owner_ref(&())]}}));
     for kind in [
         ApiResource::erase::<ServiceAccount>(&()),

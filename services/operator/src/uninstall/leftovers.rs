@@ -58,8 +58,9 @@ async fn try_delete(kubernetes: &Client, namespace: &str) -> Result<bool, Failur
         let all = Api::<DynamicObject>::all_with(kubernetes.clone(), &kind);
         let found = within(all.list(&named(name))).await?;
         for hook in found.iter().filter(|one| is_leftover(one, &agents)) {
-            // Wait until all agents are ready. A ready clean-up pod removes its node's tunnel when
-            // it stops, unless an agent has started on that node.
+            // Do not delete a clean-up DaemonSet with ready pods until all agents are ready. A
+            // ready clean-up pod removes the node's tunnel device when it stops, unless a new agent
+            // has already started on that node.
             let has_ready_pods = hook.data["status"]["numberReady"].as_u64() > Some(0);
             if has_ready_pods && unready(&agents) != Some(0) {
                 return Ok(false);

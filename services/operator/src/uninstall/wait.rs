@@ -23,8 +23,8 @@ use crate::{Error, chain, cluster};
 
 /// How often the awaited condition is checked.
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long to wait without progress before assuming that a DaemonSet's missing pods belong to
-/// nodes that are down.
+/// If a DaemonSet makes no progress for this long, the command checks whether its missing pods are
+/// on nodes that are down.
 pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(30);
 
 /// The conditions that `berth-operator wait` can wait for.
@@ -45,23 +45,24 @@ pub enum Awaited {
         /// The DaemonSet's name
         name: String,
     },
-    /// Wait until the DaemonSet berth-agent is deleted, so that hooks do nothing if they are
-    /// applied with the rest of the chart
+    /// Wait until the DaemonSet berth-agent is deleted. This keeps the uninstall hooks from acting
+    /// if they are applied together with the rest of the chart
     Uninstall {
         /// The namespace in which Berth was installed
         namespace: String,
     },
-    /// Wait until the DaemonSet berth-cleanup in this pod's namespace has begun on all nodes,
+    /// Wait until the DaemonSet berth-cleanup in this pod's namespace has started on all nodes,
     /// except those that are down
     CleanUp {
-        /// If no pod uses Berth, also wait until it has finished and is gone
+        /// If no pod uses Berth, also wait until the DaemonSet has finished and is deleted
         #[arg(long)]
         until_deleted: bool,
     },
-    /// Wait until no pod uses Berth, delete the DaemonSet berth-cleanup, and wait for SIGTERM; for
-    /// that DaemonSet's pods
+    /// Wait until no pod uses Berth, then delete the DaemonSet berth-cleanup and wait for SIGTERM.
+    /// Run this in that DaemonSet's pods
     LastPod,
-    /// Wait for SIGTERM; for the main container of a pod whose init containers do the work
+    /// Wait for SIGTERM. Run this as the main container of a pod whose init containers do all the
+    /// work
     Signal,
 }
 

@@ -1,5 +1,5 @@
-//! Implements `berth-operator run-agent` and `mount-bpf`. They set up the files and mounts that a
-//! volume cannot provide in the agent's container, and then exec the agent.
+//! Implements `berth-operator run-agent` and `mount-bpf`. Both run in the agent's container. They
+//! set up files and mounts that a Kubernetes volume cannot provide, and then exec the agent.
 
 use std::ffi::OsString;
 use std::os::unix::process::{CommandExt, parent_id};
@@ -13,11 +13,11 @@ use tracing::warn;
 use super::DataPath;
 
 const HOST_MACHINE_ID: &str = "/host/etc/machine-id";
-/// The path of the host's /sys/fs/bpf in the container. The 0.4.0 chart mounts its parent with
-/// bidirectional propagation, so a mount made here also appears on the host.
+/// The path of the host's /sys/fs/bpf in the container. Version 0.4.0 of the Helm chart mounts the
+/// parent folder with bidirectional propagation, so a mount made here also appears on the host.
 const HOST_BPF: &str = "/host/sys/fs/bpf";
-/// The places where a host mounts cgroup v2: the first if it has only v2, the second if it also has
-/// v1.
+/// The paths at which a host may have mounted cgroup v2. A host with only cgroup v2 uses the first
+/// path, and a host that also has cgroup v1 uses the second.
 const HOST_CGROUPS: [&str; 2] = ["/host/sys/fs/cgroup", "/host/sys/fs/cgroup/unified"];
 /// The path at which cgroup v2 is mounted for the agent. The mount exists only in this container.
 const CGROUP_ROOT: &str = "/host/cgroup";
@@ -46,8 +46,8 @@ pub fn run_agent(data_path: &DataPath) -> ExecError {
     run(Command::new("berth-agent").env("BERTH_AGENT_DATA_PATH", data_path.name()))
 }
 
-/// Mounts a bpffs and cgroup v2, then execs `program`. This replaces [`run_agent`] for the 0.4.0
-/// chart, which has no `prepare-node` init container.
+/// Mounts a bpffs and cgroup v2, then execs `program`. Version 0.4.0 of the Helm chart uses this
+/// instead of [`run_agent`], because it has no `prepare-node` init container to mount the bpffs.
 pub fn mount_and_run(program: &OsString, arguments: &[OsString]) -> ExecError {
     if !is_bpf(HOST_BPF)
         && let Err(error) = mount_bpf(HOST_BPF)
@@ -65,12 +65,14 @@ fn run(command: &mut Command) -> ExecError {
     }
 }
 
-/// Copies the node's machine id into the container. If the node has none, the file is left empty,
-/// because an id from the image would be the same on all nodes.
+/// Copies the node's machine id into the container. If the node has none, the container's file is
+/// emptied. Any id that came with the image must not be used, because it would be the same on all
+/// nodes.
 fn copy_machine_id() -> io::Result<()> {
     let path = match fs::read_link(HOST_MACHINE_ID) {
-        // The file is a symlink that may point outside the mounted volume, for example to
-        // /var/lib/dbus. Resolve it in the parent process's root.
+        // The file is a symlink whose target may be outside the mounted volume, for example in
+        // /var/lib/dbus. So read the target through the root of the parent process, which runs on
+        // the node.
         Ok(target) => format!(
             "/proc/{}/root{}",
             parent_id(),
@@ -97,8 +99,9 @@ fn mount_cgroup_or_warn() {
     }
 }
 
-/// Mounts cgroup v2 in the container. It binds the host's mount if there is one, because a new
-/// mount resets options for the whole hierarchy, such as `nsdelegate`.
+/// Mounts cgroup v2 in the container. If the host has already mounted it, this creates a bind mount
+/// of the host's mount. A new mount would reset options that apply to the whole hierarchy, such as
+/// `nsdelegate`.
 fn mount_cgroup() -> io::Result<()> {
     fs::create_dir_all(CGROUP_ROOT)?;
     let mut hosts = HOST_CGROUPS.into_iter();

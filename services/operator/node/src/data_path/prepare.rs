@@ -20,8 +20,9 @@ use super::mounts::{is_bpf, mount_bpf};
 const PROPAGATED: [&str; 2] = ["/run", "/var/run/netns"];
 const BPF: &str = "/sys/fs/bpf";
 const PINS: &str = "/sys/fs/bpf/berth";
-/// A symlink that names the network namespace of the node that owns the pinned eBPF objects. It is
-/// a symlink because a bpffs cannot hold regular files.
+/// A symlink that records which node owns the pinned eBPF objects, for nodes that run as containers
+/// and share a bpffs. Its target is the id of that node's network namespace. It is a symlink
+/// because a bpffs cannot hold regular files.
 const OWNER: &str = "/sys/fs/bpf/berth/owner";
 
 /// Makes the node's mounts shared, and prepares the bpffs. The process must be single-threaded to
@@ -47,8 +48,9 @@ pub fn prepare_node(data_path: &DataPath) {
     }
 }
 
-/// Enters the mount namespace of the parent process. The parent is the container runtime's shim,
-/// which sees the mounts that volumes are made from. Process 1 may be in a different namespace.
+/// Enters the node's mount namespace, by way of the parent process. The parent is the container
+/// runtime's shim, so its namespace is the one from which volumes are mounted. Process 1 is not
+/// used, because it may be in a different namespace.
 fn enter_node() -> io::Result<()> {
     let namespace = File::open(format!("/proc/{}/ns/mnt", parent_id()))?;
     Ok(move_into_link_name_space(
@@ -70,9 +72,11 @@ fn share(path: &str) -> io::Result<()> {
     Err(Errno::INVAL.into())
 }
 
-/// Ensures that this node has its own bpffs for pinned eBPF objects. Nodes that run as containers
-/// may share one bpffs: the first node keeps it, and each other node mounts a new one over it. This
-/// also applies with data path V1, because its agent removes any pins that it finds.
+/// Ensures that this node has its own bpffs for pinned eBPF objects.
+///
+/// Nodes that run as containers may share one bpffs. The first node keeps it, and each other node
+/// mounts a new one on top. This is needed even if `uses_v2` is false. An agent with data path V1
+/// removes any pinned objects that it finds, which could be another node's.
 fn prepare_pins(uses_v2: bool) -> io::Result<()> {
     let node = fs::read_link("/proc/self/ns/net")?;
     if uses_v2 {
