@@ -121,8 +121,9 @@ pub struct Allocated {
     pub vswitch: Arc<VSwitch>,
     /// The name of the claim, if the addresses are static.
     pub claim: Option<ClaimName>,
-    /// Counts how often the static address has passed to a new pod. It is 0 if the address is not
-    /// static.
+    /// A counter that makes BGP routers prefer the route to this pod over routes to earlier pods
+    /// with the same address. It grows each time the address passes to a new pod, and is 0 if no
+    /// such counter is kept.
     pub handover: u32,
     /// True if this call created the allocation, and false if it repeated an earlier ADD.
     pub created: bool,
