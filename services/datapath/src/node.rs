@@ -60,12 +60,11 @@ pub struct Node {
     records: Box<dyn Records>,
     has_made_links: bool,
     attachments: BTreeMap<Owner, Attachment>,
-    /// The routes, rules and other kernel objects that each attachment needed on the node when it
-    /// was last planned. They are stored because they cannot be computed again once the pod's ENI
-    /// is gone.
+    /// The routes, rules and other kernel objects that each attachment needs on the node, as last
+    /// computed. They are stored because they cannot be computed again once the pod's ENI is gone.
     planned: BTreeMap<Owner, Items>,
-    /// The node-side interfaces of each attachment when it was last planned. `addresses` holds the
-    /// node's addresses at that time.
+    /// The node-side interfaces of each attachment, as they were when `planned` was last computed.
+    /// `addresses` holds the node's addresses at that time.
     links: BTreeMap<Owner, NodeLinks>,
     addresses: Vec<(u32, IpNet)>,
     /// The index of the interface `kube-ipvs0`, if kube-proxy runs in IPVS mode.
@@ -84,8 +83,9 @@ pub struct Node {
     own_sources: Arc<OwnSources>,
     cluster: ClusterSubnets,
     egress: egress_claim::State,
-    /// The subnets' settings for outside hosts, and the pod addresses in subnets shared with other
-    /// hosts, as last applied to existing connections.
+    /// The settings for traffic with outside hosts that were last applied to existing connections.
+    /// They consist of each subnet's settings, and the pod addresses in subnets that also contain
+    /// other hosts.
     applied_outside: Option<(BTreeMap<IpNet, Outside>, BTreeSet<IpAddr>)>,
     /// The attachments whose routes are withdrawn, because their static addresses may be on another
     /// node.
@@ -93,8 +93,8 @@ pub struct Node {
     /// Caches the interface index of each ENI, because listing all interfaces takes milliseconds on
     /// a full node.
     enis: BTreeMap<Mac, u32>,
-    /// True if a pod is running whose attachment record was lost. That pod may need any of the
-    /// kernel objects that pods share, so those must not be removed.
+    /// True if a pod is running whose attachment record was lost. We cannot tell which shared
+    /// routes and rules that pod needs, so none of them may be removed.
     has_unrecorded: bool,
     table: ManagedTable,
     source_table: ManagedTable,
@@ -154,8 +154,10 @@ impl Node {
         Ok(node)
     }
 
-    /// Returns true if Berth manages pod interfaces or routes on this node. It is false where Berth
-    /// only assigns addresses, in which case nothing in the node's kernel belongs to this agent.
+    /// Returns true if Berth manages pod interfaces or routes on this node.
+    ///
+    /// Returns false if Berth only assigns addresses here. In that case, nothing in the node's
+    /// kernel belongs to this agent.
     pub fn is_used(&self) -> bool {
         self.has_made_links
             || !self.settings.pod_cidrs.is_empty()
@@ -212,8 +214,8 @@ impl Node {
         let eni = request.mode.eni().map(find).transpose()?;
         let side = request.veth().map(|veth| veth.pod_name).unwrap_or_default();
         let pod = survey::sandbox(&request.netns, &[&request.interface(), &side])?;
-        // Clear the ENI before choosing the uplink. A default route from a DHCP lease would make
-        // the ENI look like the uplink.
+        // Remove any DHCP configuration from the ENI before choosing the uplink. A default route
+        // from a DHCP lease would make the ENI look like the uplink.
         if let Some(eni) = eni
             .as_ref()
             .filter(|eni| request.uplink.as_ref() != Some(&eni.name))
@@ -266,9 +268,11 @@ impl Node {
         Ok(Some(known))
     }
 
-    /// Removes earlier attachments that have the same container ID and interface, or one of the
-    /// same addresses. The ledger has given the address to the new sandbox, so its previous pod has
-    /// ended, even if that pod's DEL never arrives.
+    /// Removes earlier attachments that conflict with `request`. They have the same container ID
+    /// and interface name, or share an address with it.
+    ///
+    /// The servers have given the address to the new sandbox. So the pod that had it before must
+    /// have ended, even if its DEL never arrives.
     fn make_way(&mut self, kernel: &mut Kernel, request: &Request) -> Result<(), Error> {
         let is_earlier = |known: &&Request| {
             known.owner == request.owner
@@ -303,8 +307,8 @@ impl Node {
         if request.is_standby {
             self.withdrawn.insert(request.owner.clone());
         }
-        // Write the nftables table first, because it blocks traffic that a sysctl on the pod's
-        // interface would otherwise let in.
+        // Write the nftables table first. One of the sysctls that are set below would let in
+        // unwanted traffic, and the table blocks that traffic.
         match self.write_table() {
             Err(error) if self.needs_table(request) => return Err(error),
             Err(reason) => {
@@ -430,8 +434,9 @@ impl Node {
         if let Err(reason) = self.write_table().and(self.write_filters()) {
             warn!(%reason, "cannot remove a deleted pod's nftables rules; they stay until the next update");
         }
-        // Delete the conntrack entries last, when no rule can create new ones. Skip this for an
-        // address that has moved, because its entries now belong to the pod that has it.
+        // Delete the conntrack entries last, once the rules that could create new ones are gone.
+        // Skip this if the address has moved to another pod, because the entries then belong to
+        // that pod.
         if was_living && !self.withdrawn.remove(owner) {
             forget_connections(&attachment.request);
         }

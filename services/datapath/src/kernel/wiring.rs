@@ -8,18 +8,21 @@ use netlink_packet_route::nsid::{NsidAttribute, NsidMessage};
 use super::{Kernel, Message, Namespace};
 use crate::model::error::{During, Error};
 
-/// Describes how a network namespace is connected. This distinguishes the node's own containers
-/// from those of another node or runtime that is nested in the same kernel.
+/// Describes which other network namespaces a namespace is connected to. Berth uses this to tell
+/// the node's own containers apart from those of another node or runtime that runs on the same
+/// kernel.
 #[derive(Clone, Debug, Default)]
 pub struct Wiring {
-    /// True if some interface has its veth peer or its parent in the node's namespace.
+    /// True if some interface is connected to the node's namespace, which means that its veth peer
+    /// or its parent interface is there.
     pub leads_to_node: bool,
-    /// True if some interface has its veth peer or its parent in a third namespace. A physical
-    /// device sets neither this flag nor `leads_to_node`.
+    /// True if some interface is connected to a namespace other than this one and the node's. A
+    /// physical device sets neither this flag nor `leads_to_node`.
     pub leads_elsewhere: bool,
     /// The MAC addresses of all interfaces, concatenated.
     pub macs: Vec<u8>,
-    /// The indexes, in the node's namespace, of the peers and parents that are located there.
+    /// The interfaces on the node that this namespace is connected to (veth peers and parent
+    /// interfaces), by their index in the node's namespace.
     pub node_links: Vec<u32>,
     /// The names of all interfaces in the namespace.
     pub names: Vec<String>,
@@ -33,8 +36,8 @@ impl Wiring {
     /// namespace.
     pub fn read(node: &Namespace) -> Result<Self, Error> {
         let mut kernel = Kernel::open()?;
-        // List the interfaces before asking for the node's namespace ID, because the kernel assigns
-        // those IDs while it lists them.
+        // List the interfaces before asking for the ID of the node's namespace. The kernel assigns
+        // an ID to a namespace only when it lists an interface that is connected to it.
         let links = kernel.dump(
             Message::GetLink(LinkMessage::default()),
             |message| match message {

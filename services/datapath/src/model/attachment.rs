@@ -1,5 +1,6 @@
-//! Describes an attachment, which is one network interface of one pod sandbox. It consists of the
-//! request, and the state of the node when the request was accepted.
+//! Describes an attachment, which is one network interface of one pod sandbox. An attachment
+//! consists of the request for the interface, and of the node's state at the time when the request
+//! was accepted.
 //!
 //! Attachments are stored as JSON, so a new field must have a default.
 
@@ -12,8 +13,10 @@ use serde::{Deserialize, Serialize};
 
 /// The name prefix of the host-side end of a veth that carries all of a pod's traffic.
 pub(crate) const MAIN_PREFIX: &str = "berth";
-/// The name prefix of the host-side end of a side link. That is an extra veth for a pod with a
-/// direct interface to the VPC, and it carries only traffic for the node and for Services.
+/// The name prefix of the host-side end of a side link.
+///
+/// A pod with a direct interface to the VPC also gets a veth to the node, called the side link. It
+/// carries only traffic for the node and for Services.
 pub(crate) const SIDE_PREFIX: &str = "bside";
 /// The name prefix of the host-side end of a veth that Terway created.
 pub(crate) const TERWAY_PREFIX: &str = "cali";
@@ -134,8 +137,8 @@ pub struct Request {
     pub eni: String,
     /// The path of the pod's network namespace, from `CNI_NETNS`.
     pub netns: String,
-    /// The time at which the runtime sent the ADD, in milliseconds since boot. A DEL that was sent
-    /// earlier does not remove this attachment.
+    /// The time at which the runtime sent the ADD, in milliseconds since boot. A DEL that the
+    /// runtime sent before this time does not remove this attachment.
     pub invoked_at_ms: u64,
     pub mode: Mode,
     /// The pod's addresses: at most one IPv4 and one IPv6 address.
@@ -168,18 +171,22 @@ pub struct Request {
     /// addresses only after the servers report that they have moved to this node.
     #[serde(default)]
     pub is_standby: bool,
-    /// The name and MAC address of the host-side end of a veth that was taken over from Terway.
-    /// Both are kept, because the pod has cached the MAC, and an interface that is up cannot be
-    /// renamed.
+    /// Set if the pod's veth was taken over from Terway, the previous CNI plugin. It holds the name
+    /// and MAC address of the veth's host-side end.
+    ///
+    /// Berth changes neither of them. The pod has cached the MAC address, and an interface that is
+    /// up cannot be renamed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopted_veth: Option<(String, Mac)>,
     /// True if the pod's ENI has its own security groups instead of those of the node's pool.
     /// Connections through Services must then pass through that ENI too.
     #[serde(default)]
     pub has_own_groups: bool,
-    /// True if the pod can forward its own Service connections through its ENI, so that security
-    /// groups apply to them. It is false for a virtual machine, and for pods created before release
-    /// 0.6.0.
+    /// True if the pod's connections to Services can take a detour: the node translates them and
+    /// routes them back into the pod, which sends them out through its own ENI. That way the ENI's
+    /// security groups apply to them.
+    ///
+    /// This is false for a virtual machine, and for pods created before release 0.6.0.
     #[serde(default)]
     pub can_detour: bool,
 }
@@ -240,8 +247,10 @@ impl Mac {
             .map(Self)
     }
 
-    /// Returns the MAC address that every pod of the claim `name` uses. It is a hash of the name,
-    /// so it does not have to be stored, and it stays the same after a restore from backup.
+    /// Returns the MAC address for the pods that use the address claim called `name`.
+    ///
+    /// The MAC address is a hash of the name. So it does not have to be stored, and it stays the
+    /// same after a restore from backup.
     pub fn of_claim(name: &str) -> Self {
         let [a, b, c, d, e, ..] = *blake3::hash(name.as_bytes()).as_bytes();
         Self([POD_END, a, b, c, d, e])
@@ -384,8 +393,8 @@ impl Request {
         self.veth().map(|veth| (veth.node_name, veth.node_mac))
     }
 
-    /// Returns the host-side name of the pod's side link, if it has one. That is the extra veth
-    /// through which a pod with a direct interface to the VPC reaches the node.
+    /// Returns the host-side name of the pod's side link, if it has one. A side link is the extra
+    /// veth to the node that a pod gets if its main interface leads directly to the VPC.
     pub(crate) fn side_link(&self) -> Option<String> {
         self.mode.direct()?;
         self.veth().map(|veth| veth.node_name)
@@ -416,8 +425,8 @@ impl Request {
     }
 }
 
-/// Serialises an `IpNet` as text. The `serde` feature of `ipnet` is not used, because it would add
-/// serde to the build of the ledger's crate.
+/// Serialises an `IpNet` as text. We do not use the `serde` feature of `ipnet`, because enabling it
+/// would also add serde to the build of the crate that implements Berth's ledger.
 mod text {
     use ipnet::IpNet;
     use serde::{Deserialize, Deserializer, Serializer, de::Error};

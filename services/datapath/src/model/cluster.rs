@@ -1,5 +1,5 @@
-//! A node's view of its cluster: the nodes, the subnets, and the node on which each pod address is.
-//! This module does no I/O.
+//! A node's view of its cluster: the nodes, the subnets, and which node has each pod address. This
+//! module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,8 +21,9 @@ pub struct Peer {
     pub addresses: Vec<IpAddr>,
     /// The UDP port of the node's VXLAN tunnel, or 0 if the node has no overlay.
     pub vxlan_port: u16,
-    /// A number that changes the node's tunnel MAC address. It is set if another machine may have
-    /// used the same IP address before. See [`Peer::tunnel_mac`].
+    /// A number that goes into the MAC address of the node's VXLAN device. It is set if another
+    /// machine may have used the node's IP address before, so that the two get different MAC
+    /// addresses. See [`Peer::tunnel_mac`].
     pub tunnel_epoch: Option<u64>,
     /// The networks that the node shares with other machines, as reported by
     /// [`crate::NodeNetworks::lans`].
@@ -31,20 +32,22 @@ pub struct Peer {
     /// [`crate::NodeNetworks::macs`]. The list is empty if its agent or the servers are too old to
     /// report them.
     pub macs: Vec<Mac>,
-    /// The static addresses that were taken away from this node although their pods may still be
-    /// running there. They are keyed by the generation number of the allocation.
+    /// The static addresses that this node must no longer use. They were taken away from it, but
+    /// their old pods may still be running there. The key is the generation number of the
+    /// allocation.
     pub fenced: BTreeMap<u64, Vec<IpAddr>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
-    /// The node on which the address is bound to a pod, or is kept warm (pre-allocated) for one.
+    /// The node that has the address. The address is either assigned to a pod there, or
+    /// pre-allocated for a future pod.
     pub node: NodeId,
     /// True if the address is static. It can then move to another node while its old sandbox still
     /// exists.
     pub is_static: bool,
-    /// For a static address that BGP announces, a counter that increases each time the address is
-    /// handed over. It is 0 for all other addresses.
+    /// For a static address that is announced by BGP, a counter that increases each time the
+    /// address is handed over to another pod. It is 0 for all other addresses.
     pub handover: u32,
 }
 
@@ -95,9 +98,11 @@ impl Peer {
     }
 }
 
-/// Derives the MAC address of a node's VXLAN device from its IP address, so that nodes do not have
-/// to exchange MACs. `epoch` gives a new machine a different MAC than the old machine that had the
-/// same IP address.
+/// Derives the MAC address of a node's VXLAN device from the node's IP address, so that nodes do
+/// not have to exchange MAC addresses.
+///
+/// If a new machine reuses the IP address of an old one, it gets a different `epoch`, and therefore
+/// a different MAC address.
 pub fn tunnel_mac(node: IpAddr, epoch: Option<u64>) -> Mac {
     let mut input = match node {
         IpAddr::V4(address) => address.octets().to_vec(),
@@ -195,18 +200,22 @@ impl ClusterState {
         self.nodes.values().find(|peer| peer.name == self.own_name)
     }
 
-    /// Returns the other nodes that have fenced addresses, whose traffic must be dropped.
+    /// Returns the other nodes that have fenced addresses. These are addresses that were taken away
+    /// from a node, so its packets from them must be dropped.
     pub fn fenced_peers(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
         let peers = self.nodes.iter().map(|(id, peer)| (*id, peer));
         peers.filter(|(_, peer)| !peer.fenced.is_empty() && peer.name != self.own_name)
     }
 
-    /// Returns the source addresses to drop in tunnel packets from the fenced node `peer`. Besides
-    /// its fenced addresses, these include the node's own addresses, because kube-proxy may
-    /// masquerade the old pod behind them.
+    /// Returns the source addresses that must be dropped in tunnel packets from `peer`, a node from
+    /// which static addresses were taken away.
     ///
-    /// Before cluster version 11, a replacement machine with the same IP address also has the same
-    /// tunnel MAC. In that case, the addresses that the replacement uses are left out.
+    /// The result includes those static addresses. It also includes the node's own addresses,
+    /// because kube-proxy may masquerade an old pod's packets behind them.
+    ///
+    /// Before cluster version 11, a replacement machine with the same IP address also gets the same
+    /// tunnel MAC, so its packets look like those of `peer`. If there is such a machine, the
+    /// addresses that it uses are left out.
     pub fn fenced_sources(&self, peer: &Peer) -> Vec<IpAddr> {
         let is_replacement =
             |other: &Peer| other.name != peer.name && other.tunnel_mac() == peer.tunnel_mac();

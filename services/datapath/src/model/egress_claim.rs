@@ -17,8 +17,8 @@ pub struct EgressIp {
     /// The destinations for which the claim's addresses are used. An empty list means all hosts
     /// outside the cluster.
     pub destinations: Vec<IpNet>,
-    /// The block of source ports that this node may use. If it has none, the outgoing connections
-    /// of its selected pods are dropped.
+    /// The block of source ports that this node may use. If the node has no block, it drops the
+    /// outgoing connections of the selected pods.
     pub own_ports: Option<RangeInclusive<u16>>,
     /// The blocks of source ports that the other nodes use, keyed by node name.
     pub other_ports: BTreeMap<String, RangeInclusive<u16>>,

@@ -19,8 +19,10 @@ pub struct Settings {
     /// The addresses of Berth's servers. If neither `uplink` nor `node_ips` is set, the overlay
     /// uses the interface that leads to them.
     pub servers: Vec<IpAddr>,
-    /// The cluster IP of the `kubernetes` Service. The Helm chart sets it, so it also indicates
-    /// that `pod_cidrs` comes from Helm values, which the servers may still reject.
+    /// The cluster IP of the `kubernetes` Service.
+    ///
+    /// The Helm chart sets this value. So its presence also shows that `pod_cidrs` comes from Helm
+    /// values, and that the servers may still reject those subnets.
     pub api_service_ip: Option<IpAddr>,
     /// The overlay's settings, or `None` if the node has no overlay.
     pub overlay: Option<OverlaySettings>,

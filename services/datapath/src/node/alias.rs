@@ -1,5 +1,5 @@
-//! Writes the pod's identity into the alias of its veth. The alias lasts as long as the pod, so the
-//! pod can be identified even if both the ledger and the agent lose their records.
+//! Writes a pod's identity into the alias of its veth. The alias lasts as long as the pod. So the
+//! pod can be identified even if both the servers and the agent lose their records.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,8 +12,8 @@ use crate::kernel::{Item, Kernel, Link};
 use crate::model::attachment::{Owner, Request};
 use crate::pods::plan::NodeLinks;
 
-/// The maximum length of an interface alias. The kernel's limit `IFALIASZ` is 256, but it counts
-/// the terminating zero that we send, and adds another of its own.
+/// The maximum length of an interface alias. The kernel's limit `IFALIASZ` is 256 bytes. Two of
+/// those go to terminating zeros: the one that we send, and another that the kernel adds.
 const ALIAS_BYTES_MAX: usize = 254;
 
 /// A pod's veth, as reconstructed from its alias and routes in the kernel.

@@ -30,9 +30,11 @@ pub fn forget_udp_flows(request: &Request) {
     }
 }
 
-/// Deletes unanswered conntrack entries for a pod's addresses. While an address was on another
-/// node, this node may have forwarded and tracked one direction of its connections. Those entries
-/// would now make packets invalid, or make the pod's requests look like replies.
+/// Deletes the conntrack entries of unanswered connections to a pod's addresses.
+///
+/// While an address was on another node, this node may have forwarded its packets, and tracked only
+/// one direction of each connection. Now that the address is here, those entries would make packets
+/// look invalid, or make the pod's requests look like replies.
 pub fn forget_transit(request: &Request) {
     if let Err(reason) = request.ips().try_for_each(conntrack::delete_unanswered) {
         warn!(%reason, pod = request.pod, "cannot delete older conntrack entries for the pod's address, so its connections to outside hosts \

@@ -12,9 +12,11 @@ use crate::pods::{detour, netfilter};
 use crate::{Attachment, Error, Request};
 
 impl Node {
-    /// Prepares pods to forward their Service connections through their own ENI, during the ADD of
-    /// `new`. This enables connection tracking in a pod, so it is done only if some pod on this
-    /// node has its own security groups.
+    /// Prepares the node's pods to send their Service connections out through their own ENI. This
+    /// is called during the ADD of the attachment `new`.
+    ///
+    /// The preparation enables connection tracking inside a pod. So it is done only if some pod on
+    /// this node has its own security groups.
     pub(super) fn prepare_detours(&self, new: &Attachment) -> Result<(), Error> {
         let has_groups = |one: &Request| one.has_own_groups && one.side_link().is_some();
         let others = self

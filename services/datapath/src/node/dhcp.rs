@@ -1,7 +1,8 @@
 //! Removes the addresses and routes that a DHCP client adds to Berth's ENIs.
 //!
-//! Cloud images configure every new ENI automatically. The node then has an address that Berth
-//! assigns to a pod, and routes that send the node's own packets through the wrong ENI.
+//! Cloud images configure every new ENI automatically, which causes two problems. The node takes an
+//! address that Berth assigns to a pod. It also gets routes that send its own packets through the
+//! wrong ENI.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -41,8 +42,9 @@ impl Node {
         for lease in &leases {
             kernel.remove_address(eni.index, *lease)?;
         }
-        // Add the pods' routes again immediately. The kernel deletes all of an interface's routes
-        // when its last IPv4 address is removed, which also happens when a lease expires.
+        // Add the pods' routes again immediately. The kernel deletes all routes of an interface
+        // when its last IPv4 address is removed. That may have just happened above, or earlier when
+        // a DHCP lease expired.
         for route in routes {
             kernel.add(route)?;
         }
@@ -54,9 +56,9 @@ impl Node {
         if setting(&format!("ipv6/conf/{}/accept_ra", eni.name)).is_some() {
             kernel.add(&set("ipv6/conf", &eni.name, "accept_ra", "0"))?;
         }
-        // Routes in other tables exist for routing rules that match the ENI's addresses. They would
-        // misroute Berth's pods, but another main plugin may need them. So remove them only if
-        // Berth's pods use this ENI.
+        // The ENI may also have routes outside the main table, for routing rules that match the
+        // ENI's addresses. Those routes would misroute Berth's pods, but another CNI plugin may
+        // need them. So remove them only if Berth's pods use this ENI.
         let has_pods = self
             .requests()
             .any(|one| one.mode.eni() == Some(eni.mac) && !one.vlan_only);
@@ -93,7 +95,9 @@ impl Node {
     }
 }
 
-/// Returns the addresses on `eni` that came from DHCP. Terway's copy of the node's address is not
+/// Returns the addresses on `eni` that came from DHCP.
+///
+/// Terway, the previous CNI plugin, also copies the node's address to each ENI. That copy is not
 /// included. It is harmless, and removing it would also delete the routes of Terway's pods.
 fn leases(all: &[(u32, IpNet)], eni: &Link) -> Vec<IpNet> {
     let is_copy = |one: IpNet| {

@@ -15,8 +15,9 @@ pub(super) struct State {
     /// The addresses of all nodes. Connections to them stay inside the cluster, so they do not use
     /// an egress address.
     nodes: BTreeSet<IpAddr>,
-    /// True if the kernel's table has NAT rules for egress claims of which the agent has no record.
-    /// The table must then be left unchanged.
+    /// True if the kernel's nftables table has NAT rules for egress claims, but the agent does not
+    /// know those claims. The agent could not recreate the rules, so it must leave the table
+    /// unchanged.
     pub(super) is_unrecorded: bool,
 }
 
@@ -31,8 +32,9 @@ impl Node {
         };
     }
 
-    /// If no egress claims are known yet, preserves the NAT rules that an earlier agent process
-    /// wrote for them until [`Self::set_egress`] is called. Returns true if there are such rules.
+    /// Protects the NAT rules that an earlier agent process wrote for egress claims, if this
+    /// process knows no claims yet. The rules then stay untouched until [`Self::set_egress`] is
+    /// called. Returns true if there are such rules.
     pub fn keep_unrecorded_egress(&mut self) -> bool {
         self.egress.is_unrecorded = self.egress.claims.is_empty()
             && self.table.socket().is_ok_and(|socket| {

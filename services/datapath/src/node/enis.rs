@@ -6,9 +6,11 @@ use crate::pods::links;
 use crate::{Attachment, Error, Mac};
 
 impl Node {
-    /// Returns true if the attachment's exclusive ENI is back on the node, or if it had none. A
-    /// returned ENI is restored to its earlier name and state. The kernel returns the interfaces of
-    /// a deleted namespace only after a delay, and under a generated name.
+    /// Checks whether the pod's exclusive ENI has returned to the node, and if so, restores its
+    /// earlier name and state. Returns true if the ENI is back, or if the pod had no exclusive ENI.
+    ///
+    /// When a network namespace is deleted, the kernel returns its interfaces only after a delay,
+    /// and under a generated name.
     pub(super) fn is_eni_back(
         &mut self,
         kernel: &mut Kernel,
