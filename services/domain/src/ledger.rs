@@ -89,8 +89,8 @@ pub struct Ledger {
     pub(crate) requests: requests::Requests,
     members: Arc<BTreeMap<MemberId, Arc<Member>>>,
     pub(crate) recoveries: recovery::Recoveries,
-    /// The last revision that may have changed the result of [`Self::copy`]. It can differ between
-    /// replicas, so no command may depend on it.
+    /// The last revision that may have changed the claims and settings that [`Self::copy`] returns.
+    /// This value can differ between replicas, so no command may depend on it.
     copy_changed_at: Revision,
     /// A reusable buffer for hashing event groups.
     scratch: Vec<u8>,
@@ -214,9 +214,11 @@ impl Ledger {
         applied
     }
 
-    /// Advances the ledger's clocks to the times of a log entry. From cluster version 5 on, the
-    /// wall time also follows a backward step that is larger than `CLOCKS_DIFFER_MS`. Before that
-    /// it never decreased, so a clock that was briefly ahead had a lasting effect.
+    /// Advances the ledger's clocks to the times of a log entry.
+    ///
+    /// The wall time ignores small steps backwards. From cluster version 5 on, it does follow a
+    /// step that is larger than `CLOCKS_DIFFER_MS`. In earlier versions it never decreased. So if a
+    /// leader's clock was briefly ahead, the wall time stayed wrong until real time caught up.
     fn pass_time(&mut self, ledger_time_ms: u64, wall_time_ms: u64) {
         self.ledger_time_ms = self.ledger_time_ms.max(ledger_time_ms);
         let goes_back = self.cluster_row.version >= MACHINES

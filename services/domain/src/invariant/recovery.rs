@@ -5,8 +5,9 @@ use crate::event::EventGroup;
 use crate::ledger::Ledger;
 use crate::row::{Change, Phase};
 
-/// Checks that the addresses of strays (reported sandboxes that did not fit the restored ledger)
-/// are not available to new pods (invariant A2). Each stray must also be in the index by address.
+/// Checks that no new pod can get the address of a stray (invariant A2). A stray is a running
+/// sandbox that a node reported after a restore, and that did not fit the ledger. Each stray must
+/// also be in the index by address.
 pub(super) fn strays_are_kept(ledger: &Ledger) -> Result<(), Violation> {
     for stray in ledger.strays() {
         for address in &stray.addresses {

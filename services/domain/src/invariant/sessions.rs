@@ -31,9 +31,13 @@ pub(super) fn of_living_boots(ledger: &Ledger) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Checks one command against invariant A10. Expiring a session must free nothing. A static address
-/// may move directly to another node only if the old node's expired session proves that it is
-/// blocked there. Nodes' reports after a recovery and live migrations are exempt.
+/// Checks that one command did not take an address from a pod without proof that the pod is gone
+/// (invariant A10).
+///
+/// The expiry of a session must not free anything. A static address may move directly to another
+/// node only if the old node's session has expired in a way that proves the address is blocked.
+///
+/// Live migrations are exempt, and so are the nodes' reports after a recovery.
 pub fn handed_over(before: &Ledger, group: &EventGroup) -> Result<(), Violation> {
     let is_use =
         |change: &Change| matches!(change, Change::Address { .. } | Change::Allocation { .. });

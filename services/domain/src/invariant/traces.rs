@@ -81,8 +81,8 @@ pub fn cooled_down(group: &EventGroup) -> Result<(), Violation> {
             after,
             ..
         } = change
-            // The address may keep waiting, or leave a dead node together with its ENI. In the
-            // second case, its waiting period restarts afterwards.
+            // The address may keep waiting. It may also be removed along with a dead node's ENI,
+            // because it gets a new waiting period after that.
             && !matches!(Phase::of(after.as_ref()), Phase::Cooling | Phase::Releasing)
             // A node's report after a recovery may show that a pod already had the address.
             && group.cause != "confirm-node"
@@ -129,8 +129,10 @@ pub fn released_once(after: &Ledger, del: &Proposal) -> Result<(), Violation> {
 }
 
 /// Checks that a DEL released only the allocation that it refers to (invariant A7). The interface,
-/// generation and node must match, and the ADD must not be newer than the DEL. Interfaces of the
-/// same sandbox that got addresses in advance may be released too.
+/// generation and node must match, and the ADD must not be newer than the DEL.
+///
+/// There is one exception. The DEL may also release other interfaces of the sandbox that got their
+/// addresses in advance.
 pub fn released_its_own(del: &Release, group: &EventGroup) -> Result<(), Violation> {
     for change in &group.changes {
         let Change::Allocation {

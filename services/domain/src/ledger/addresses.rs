@@ -1,5 +1,5 @@
-//! Stores the state of every address that has a row, in address order and in 16 bytes each. It also
-//! has the queue of addresses that are waiting to become free.
+//! Stores the state of every address that has a row. The states are kept in address order, and take
+//! 16 bytes each. This module also has the queue of addresses that are waiting to become free.
 
 use super::slab::Slab;
 use super::sorted::Sorted;
@@ -39,8 +39,8 @@ pub(crate) struct Addresses {
     blocks: Sorted<u128, u32>,
     rows: Slab<Block, BLOCKS_SHARED>,
     length: usize,
-    /// The addresses that become free at a set time, as (time, address). These are recently
-    /// released addresses, and those for which an unknown host answered.
+    /// The addresses that become free at a set time, as (time, address). They were either released
+    /// recently, or withheld because an unknown host answered a probe for them.
     cooling: Sorted<(u64, u128), (), CHUNK_DUE>,
 }
 

@@ -1,5 +1,5 @@
-//! Stores each pod interface's allocation, the tombstone of its last DEL, or both. Allocations can
-//! also be looked up by pod name and pod UID.
+//! Stores what the ledger knows about each pod interface: its allocation, a record of its last DEL
+//! (a tombstone), or both. Allocations can also be looked up by pod name and by pod UID.
 
 use super::addresses::CHUNK_DUE;
 use super::index::{Index, hash};
@@ -101,8 +101,9 @@ impl Attachment {
 // === impl Attachments ===
 
 impl Attachments {
-    /// Turns bulk loading on or off for the indexes by pod. They can be built lazily while a
-    /// snapshot loads, because rows are then looked up only by key.
+    /// Turns bulk loading on or off for the indexes by pod name and pod UID. It is used while a
+    /// snapshot loads. Rows are looked up only by key at that time, so these two indexes can be
+    /// built in batches.
     pub(super) fn set_bulk_load(&mut self, is_on: bool) {
         self.by_pod.set_bulk_load(is_on);
         self.by_uid.set_bulk_load(is_on);

@@ -1,10 +1,12 @@
-//! Applies an ADD for several interfaces atomically. Each bind sees the result of the previous
-//! ones, and all are rolled back if one is refused.
+//! Applies an ADD for several interfaces atomically.
 //!
-//! So the normal checks already prevent two binds from getting the same address, claim or remaining
-//! capacity. Each bind gets its own revision and event group, because generations and claim IDs are
-//! revisions and must be unique. Readers never see an intermediate state, because a log entry is
-//! applied as a whole.
+//! The interfaces are bound one after another, and all are rolled back if one is refused. Each bind
+//! sees the result of the previous ones. So the normal checks already prevent two binds from taking
+//! the same address, the same claim or the last free capacity.
+//!
+//! Each bind gets its own revision and event group. That is needed because generations and claim
+//! IDs are revisions, and must be unique. Readers never see an intermediate state, because a log
+//! entry is applied as a whole.
 
 use super::Ledger;
 use crate::command::{Command, Proposal};

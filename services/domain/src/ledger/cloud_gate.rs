@@ -1,5 +1,7 @@
-//! Decides which ENIs a recovered ledger may change. A backup may have been restored only as a
-//! drill, and its rows then refer to ENIs that the original cluster still uses.
+//! Decides which ENIs Berth may change after the ledger was restored from a backup.
+//!
+//! The restore may be only a drill, while the original cluster keeps running. The restored rows
+//! then refer to ENIs that the original cluster still uses.
 
 use super::Ledger;
 use crate::id::{EniNumber, NodeId, Revision};
@@ -9,22 +11,23 @@ use crate::version::INTEGRITY;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// For how long after a recovery the ledger's ENI rows are treated as possibly outdated. By then,
-/// the audits have corrected them.
+/// How long after a recovery the ledger's ENI rows are treated as possibly outdated. Within this
+/// time, audits compare them with the cloud and correct them.
 const RECENT_MS: u64 = 3_600_000;
 
-/// Tracks which ENIs the ledger may change after a recovery. Each recovery closes the gate, except
-/// for the ENIs of nodes that report to this cluster. [`crate::command::NoteCloud::TakeOver`] opens
-/// it for all ENIs.
+/// Tracks which ENIs Berth may change after a recovery.
 ///
-/// The leader's actors keep this view up to date from the applied changes. The ledger itself uses
-/// [`Ledger::may_change`].
+/// Each recovery closes this gate. Berth may then change only the ENIs of nodes that have reported
+/// to the recovered cluster. [`crate::command::NoteCloud::TakeOver`] opens the gate for all ENIs.
+///
+/// This type is for the leader's actors, which update it from the applied changes. The ledger
+/// itself uses [`Ledger::may_change`].
 #[derive(Clone, Debug, Default)]
 pub struct CloudGate {
     recovery: Option<Arc<Recovery>>,
     is_closed: bool,
-    /// The nodes that have reported since the last recovery. Removed nodes stay in the set, because
-    /// their instances serve no other cluster.
+    /// The nodes that have reported since the last recovery. A node stays in this set when it is
+    /// removed, because its report has shown that its instance serves no other cluster.
     reported: BTreeSet<NodeId>,
 }
 
@@ -100,15 +103,16 @@ impl CloudGate {
     }
 }
 
-/// Returns true if the last recovery was in place, and the ENI is newer than that recovery or yet
-/// to be created. A cluster that recovers in place is not a drill, so it may manage the ENIs that
-/// it creates.
+/// Returns true if the ENI certainly belongs to this cluster, even though a recovery has happened.
+///
+/// That is the case if the running cluster recovered in place, and the ENI is newer than that
+/// recovery. Such a recovery is never a drill. `None` stands for an ENI that is yet to be created.
 fn is_own(recovery: Option<&Arc<Recovery>>, eni: Option<EniNumber>) -> bool {
     recovery.is_some_and(|row| row.kind.is_in_place() && !eni.is_some_and(|eni| row.inherits(eni)))
 }
 
 impl Ledger {
-    /// Returns the start of the last recovery that may have lost claims, if any.
+    /// Returns the revision of the last recovery that may have lost claims, if any.
     pub fn last_loss(&self) -> Option<Revision> {
         self.recovery()?.last_loss()
     }
@@ -119,8 +123,10 @@ impl Ledger {
         self.has_taken_over() || self.has_reported(node) || is_own(self.recovery(), eni)
     }
 
-    /// Returns true if the ledger may change all its ENIs, because it was never recovered or has
-    /// taken them over since. Before cluster version 10, starting a pod on an ENI after the
+    /// Returns true if Berth may change all ENIs in the ledger. Either there was never a recovery,
+    /// or the cluster has taken over the ENIs since the last one.
+    ///
+    /// Before cluster version 10, there is no command for that. Starting a pod on an ENI after the
     /// recovery counts as taking over.
     pub fn has_taken_over(&self) -> bool {
         let Some(recovery) = self.recovery() else {
@@ -141,8 +147,9 @@ impl Ledger {
     pub fn has_reported(&self, node: NodeId) -> bool {
         self.session(node).is_some()
             || self.recovery().is_some_and(|recovery| {
-                // Before cluster version 10, reports were not recorded. Detect them by adopted
-                // pods, whose generations are in the range that the recovery skipped.
+                // Before cluster version 10, the node's row did not record its report. So look for
+                // pods that a report added. Their generations are in the range of revisions that
+                // the recovery skipped.
                 let adopted = recovery.follows.0 + 1..recovery.began.0;
                 self.node(node)
                     .is_some_and(|row| row.reported_in == Some(recovery.began))

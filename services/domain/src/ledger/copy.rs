@@ -1,6 +1,7 @@
-//! Builds and loads the copy of the ledger that the operator stores in Kubernetes. The copy has the
-//! claims and settings, which no node could report after a loss of data. It omits pods, so that
-//! starting and stopping pods does not change it.
+//! Builds and loads the copy of the ledger that the operator stores in Kubernetes.
+//!
+//! The copy has the claims and settings, because the nodes cannot report those after a loss of
+//! data. It omits pods, so that starting and stopping pods does not change it.
 
 use super::{Error, Ledger, Record, SnapshotHeader};
 use crate::id::{Generation, NodeId, Revision, SessionEpoch};
@@ -24,8 +25,8 @@ pub(super) fn is_affected_by(change: &Change) -> bool {
 }
 
 impl Ledger {
-    /// Returns false if the copy of the claims and settings has certainly not changed since this
-    /// revision.
+    /// Returns true if the copy of the claims and settings may have changed since this revision. A
+    /// result of false means that it certainly has not.
     pub fn may_copy_differ_since(&self, revision: Revision) -> bool {
         self.copy_changed_at > revision
     }
@@ -103,9 +104,10 @@ impl Ledger {
         }
     }
 
-    /// Returns the ENI that carries a static address, as it should appear in the copy. The copy has
-    /// no cloud jobs, so a moving ENI appears as detached. An address that is moving between ENIs
-    /// has none.
+    /// Returns the ENI that carries a static address, as it should appear in the copy.
+    ///
+    /// The copy has no cloud jobs. So an ENI that is moving between nodes appears as detached. For
+    /// an address that is moving between ENIs, the result is `None`.
     fn eni_carrying(&self, address: IpAddr) -> Option<Arc<Eni>> {
         let row = match self.address_state(address)? {
             AddressState::Bound { key, node, .. } => {
@@ -178,8 +180,10 @@ impl Ledger {
         own.first_cluster == other.first_cluster && own.founded_wall_ms == other.founded_wall_ms
     }
 
-    /// Returns true if this copy has changes that the `other` ledger lacks. Revisions alone do not
-    /// decide that, because a deposed leader's log can be longer and still end at an earlier time.
+    /// Returns true if this copy has changes that the `other` ledger lacks.
+    ///
+    /// Comparing revisions is not enough. If `other` comes from a deposed leader, it can have a
+    /// higher revision but still end at an earlier time.
     pub fn is_newer_than(&self, other: &Self) -> bool {
         let has_forked = self.cluster == other.cluster
             && self.chain != other.chain
@@ -188,7 +192,8 @@ impl Ledger {
     }
 
     /// Adds the pods and withheld addresses of an older ledger to this copy, as far as they still
-    /// fit. This is needed because machines without an agent cannot report their pods.
+    /// fit. The copy has no pods, and machines without an agent cannot report theirs. So the older
+    /// ledger is the only source for them.
     pub fn with_pods_of(mut self, older: &Self) -> Self {
         for record in older.records() {
             match &record {
@@ -219,8 +224,9 @@ impl Ledger {
                 .is_some_and(|row| !row.excludes(address))
     }
 
-    /// Returns true if an allocation from an older ledger still fits into this one. Pods on ENIs
-    /// never do, because the copy lacks most ENIs. Their agents report them instead.
+    /// Returns true if an allocation from an older ledger still fits into this copy. Always false
+    /// for a pod on an ENI, because the copy lacks most ENIs. Such pods are reported by their
+    /// node's agent instead.
     fn has_place_for(&self, pod: &Allocation) -> bool {
         let has_addresses = match pod.claim {
             Some(id) => self.claim(id).is_some_and(|claim| {
@@ -272,9 +278,9 @@ fn without_reports(node: &Node) -> Arc<Node> {
     Arc::new(row)
 }
 
-/// Returns the session without the fields that change in normal operation, because a recovery ends
-/// every session anyway. The row still shows that the node has an agent, and whether that agent can
-/// fence.
+/// Returns the session as it is stored in the copy, without the fields that change in normal
+/// operation. Those fields are not needed, because a recovery ends every session. The row still
+/// shows that the node has an agent, and whether that agent can block static addresses.
 fn without_progress(session: &Session) -> Arc<Session> {
     Arc::new(Session {
         epoch: SessionEpoch(session.node.0),
@@ -287,8 +293,9 @@ fn without_progress(session: &Session) -> Arc<Session> {
 }
 
 fn start_waiting(claim: &mut Claim, header: &SnapshotHeader) {
-    // Raise the generation to the copy's revision. With an older one, a report of an old sandbox or
-    // a newer claim template could delete the claim.
+    // Raise the claim's generation to the copy's revision, to show that the claim was still current
+    // then. Otherwise it could be mistaken for outdated, and be deleted because of an old sandbox's
+    // report or a newer claim template.
     if claim.was_ever_used() {
         claim.generation = Generation(header.revision.0);
     }

@@ -26,7 +26,8 @@ pub struct FamilyCounts {
     pub releasing: u128,
     /// The static addresses that no pod currently uses.
     pub held: u128,
-    /// The static addresses that a pod reported after a restore may still use.
+    /// The static addresses that are withheld because, after a restore, a node reported a pod that
+    /// may still use them.
     pub disputed: u128,
     /// The addresses that are withheld because a pod may still use them, typically after a restore.
     pub quarantined: u128,

@@ -1,9 +1,9 @@
-//! Hand-over numbers, which make BGP routers prefer the newest pod that has a static address. Nodes
-//! derive the MED of the address's route from this number.
+//! Hand-over numbers, which make BGP routers prefer the route to the newest pod that has a static
+//! address. Nodes derive the route's MED attribute from this number.
 //!
-//! A counter alone would go back after a restore or when a claim is re-created, and a clock alone
-//! could go back with a new leader. So each number is the greater of the previous number plus one
-//! and the current clock tick.
+//! The number must increase with each new pod. A counter alone would go back after a restore, or
+//! when a claim is re-created. A clock alone could go back with a new leader. So the next number is
+//! either the previous number plus one, or the current clock tick, whichever is greater.
 
 use super::Ledger;
 use crate::row::{Announce, Change, Claim, ClaimState};
@@ -16,16 +16,16 @@ use std::sync::Arc;
 const EPOCH_WALL_MS: u64 = 1_767_225_600_000;
 /// The length of one clock tick in a hand-over number.
 const TICK_MS: u64 = 250;
-/// The highest tick that the clock can produce. It leaves room to keep counting after a clock that
-/// was decades ahead.
+/// The highest tick that the clock can produce. If a clock is wrongly set decades ahead, this cap
+/// leaves room for the hand-over numbers to keep increasing.
 const TICKS_MAX: u32 = u32::MAX - (1 << 24);
 /// The highest hand-over number. network.proto promises that the numbers stay below 2^32 - 2.
 const HANDOVER_MAX: u32 = u32::MAX - 2;
-/// How far a restored cluster's ticks run ahead of its clock, because the clocks of the lost
-/// cluster may have been ahead.
+/// After a restore, hand-over numbers are computed as if the clock were this far ahead. They must
+/// exceed the numbers of the lost cluster, whose clocks may have been ahead.
 const RESTORE_LEAD_MS: u64 = 3_600_000;
-/// How many numbers after a restore are set aside for the reported sandboxes that compete for one
-/// address.
+/// After a restore, several nodes may report a sandbox with the same address. This many hand-over
+/// numbers are set aside to rank those sandboxes.
 const STRAYS_MAX: u32 = 8;
 
 fn ticks(wall_ms: u64) -> u32 {
@@ -45,8 +45,8 @@ impl Ledger {
         }
         let recorded = self.claim_with(address).map_or(0, |claim| claim.handover);
         if self.stray_holder(address).is_some() {
-            // Add one for each reported sandbox, because a later report may bring a newer pod,
-            // whose route must win.
+            // Add one for each sandbox that was reported with this address. If a later report
+            // reveals a newer pod, that pod's route then gets a higher number and wins.
             let strays = self.strays_at(address).take(STRAYS_MAX as usize).count() as u32;
             return recorded
                 .max(self.handover_floor())
@@ -101,9 +101,10 @@ impl Ledger {
         }
     }
 
-    /// Returns true if the claim gets a new pod, and needs a new hand-over number. A claim that has
-    /// a number keeps counting while BGP is off, because a router may still have its old route when
-    /// BGP is turned on again.
+    /// Returns true if the claim gets a new pod, and needs a new hand-over number.
+    ///
+    /// Once a claim has a number, the number keeps increasing even while BGP is off. A router may
+    /// still have the old route when BGP is turned on again.
     fn needs_number(&self, before: Option<&Claim>, after: &Claim) -> bool {
         matches!(after.state, ClaimState::Bound { .. })
             && before.is_none_or(|before| before.state != after.state)

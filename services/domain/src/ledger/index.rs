@@ -6,8 +6,8 @@
 use super::layered::Layered;
 
 /// The number of hash bits that select a bucket. With a million rows, a bucket has about 16
-/// entries, which fill two cache lines. Buckets grow one by one, so the index is never rehashed as
-/// a whole.
+/// entries, which fill two cache lines. Each bucket grows independently, so the index is never
+/// rehashed as a whole.
 const BUCKET_BITS: u32 = 16;
 /// The number of buckets in each segment that clones of the index share.
 const SEGMENT: usize = 1024;
@@ -15,8 +15,8 @@ const SEGMENT: usize = 1024;
 /// four entries for each bucket.
 const BULK_ENTRIES: usize = 4 << BUCKET_BITS;
 
-/// A hash index of row slots. The top bits of a hash select a bucket. Each bucket is a sorted list
-/// of entries that hold the low 32 bits of the hash and the slot.
+/// A hash index of row slots. The top bits of a hash select a bucket. Each bucket is a sorted list,
+/// and each entry in it holds the low 32 bits of a hash together with a slot.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Index {
     /// The buckets, in segments. A segment is allocated with its first entry, so that a small
@@ -86,8 +86,8 @@ impl Index {
         segment.get_mut(bucket)
     }
 
-    /// Starts or ends a bulk load, in which inserts are batched to avoid a cache miss for each.
-    /// Lookups may miss new entries until the bulk load ends.
+    /// Starts or ends a bulk load. During a bulk load, inserts are batched, so that they do not
+    /// each cause a cache miss. Lookups may not find new entries until the bulk load ends.
     pub(super) fn set_bulk_load(&mut self, is_on: bool) {
         self.merge_pending();
         self.pending = is_on.then(Vec::new);
