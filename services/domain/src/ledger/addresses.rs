@@ -47,7 +47,8 @@ pub(crate) struct Addresses {
 /// The number of consecutive addresses that are stored together, in half a kilobyte. Blocks are
 /// well filled, because addresses are assigned in sequence.
 const BLOCK: usize = 32;
-/// The number of address blocks in each segment that clones of the ledger share.
+/// The number of address blocks in each segment. Segments are the unit in which clones of the
+/// ledger share memory.
 const BLOCKS_SHARED: usize = 128;
 /// The chunk size for expiry queues. It can be large because only the two ends of a queue change,
 /// and larger chunks make cloning cheaper.
