@@ -26,11 +26,12 @@ use subnet::{label, subnet};
 pub(super) enum Entry {
     Subnet {
         request: Box<v1::ImportSubnetRequest>,
-        /// For a row from an AWS export, the same request without the AWS-specific columns and
-        /// exclusions.
+        /// For a row from an AWS export, the same request without the settings that are specific to
+        /// AWS. It is used instead of `request` if those settings conflict with an existing subnet.
         without_aws: Option<Box<v1::ImportSubnetRequest>>,
     },
-    /// A subnet that has no row of its own, but is inferred from an address row or a title.
+    /// A subnet that has no row of its own. It is inferred from an address row, or from a title
+    /// above the table.
     Implied(Box<v1::CreateVSwitchRequest>, Origin),
     Reservation(Reservation),
     Claim(v1::ImportClaimRequest),
@@ -47,14 +48,16 @@ pub(super) enum Entry {
 pub(super) struct Reservation {
     pub request: v1::ImportReservationRequest,
     pub range: AddressRange,
-    /// True if the row names an owner, and has no role, VRF or section that could explain a second
-    /// owner of the same address.
+    /// True if the row's owner must be the only owner of the address. That is the case if the row
+    /// names an owner, and has no tag such as a role, VRF or section. Such a tag could explain why
+    /// another row has the same address.
     pub is_exclusive: bool,
     pub is_dns_record: bool,
     /// True if the row's mask is that of a loopback address or a point-to-point link.
     pub is_link: bool,
-    /// True if the row has a single address, no status, no end date, and no text in an unrecognized
-    /// column.
+    /// True if the row has a single address, and nothing in its other cells shows that the address
+    /// is used: no status, no end date, and no text in an unrecognized column. The owner and the
+    /// comment are checked separately.
     pub is_bare: bool,
     /// True if the row comes from an export that lists only addresses that are in use.
     pub is_exported_as_used: bool,
@@ -105,8 +108,9 @@ impl Reader {
         }
     }
 
-    /// Treats the address column as a subnet column if every address in the `sample` rows is a
-    /// network address for the mask in its row.
+    /// Detects a table that lists subnets under a header such as "Address". If every address in the
+    /// `sample` rows is the network address for its row's mask, the address column is treated as a
+    /// column of CIDRs.
     pub fn detect_subnets(&mut self, sample: &[Vec<String>], titles: &Titles) {
         let rows = sample
             .iter()
@@ -166,8 +170,8 @@ impl Reader {
             vec![subnet(&mut cells)?]
         };
         if !matches!(entries.last(), Some(Entry::Skipped { .. })) {
-            // The leftover cells are in the same order as the header, so a single pass finds the
-            // index of each.
+            // Record the columns whose cells were not imported. These cells are in the same order
+            // as the header, so a single pass finds each one's column index.
             let mut header = self.header.iter().enumerate();
             for (left, _) in cells.left {
                 self.unused.extend(
@@ -198,12 +202,12 @@ fn listed(text: &str) -> Vec<String> {
     items.map(str::to_owned).collect()
 }
 
-/// Parses a row that names a pod. Returns the claim, preceded by the subnet that contains its
-/// address if the row states one.
+/// Parses a row that names a pod, and returns a claim for that pod. If the row also gives the
+/// subnet of the address, that subnet is returned first.
 fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Vec<Entry>, String> {
     let (pod, namespace) = (cells.one(Column::Pod)?, cells.one(Column::Namespace)?);
-    // In Berth's own export, use the name column. Only the name shows whether the claim is for a
-    // key or a secondary interface.
+    // In Berth's own export, read the name column instead of the pod column. Only the claim's name
+    // shows whether it is for a shared key or for a pod's secondary interface.
     let pod = if is_export {
         cells.one(Column::Name)?
     } else {

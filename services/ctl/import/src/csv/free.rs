@@ -25,14 +25,16 @@ struct Table {
     /// The first address of each row. These are used to check whether the file lists a whole
     /// subnet.
     listed: Vec<IpAddr>,
-    /// True if at least one row says who uses its address. A file that contains only addresses is
-    /// taken to list addresses that are in use.
+    /// True if at least one row says who uses its address. If no row does, the file is a plain list
+    /// of addresses, and we assume that all of them are in use.
     has_host: bool,
 }
 
-/// Marks the rows that contain nothing but an address as skipped, so that those addresses stay
-/// free. This applies only if the file lists the whole subnet, or if `are_bare_rows_free` is true.
-/// Returns notes that tell the user how such rows were treated.
+/// Skips the rows that contain nothing but an address, so that those addresses stay free. We only
+/// do this if the file lists the address's whole subnet, or if `are_bare_rows_free` is true.
+/// Otherwise such rows become reservations.
+///
+/// Returns notes that tell the user how these rows were treated.
 pub(super) fn skip(
     rows: &mut Rows,
     existing: &[v1::VSwitch],

@@ -1,5 +1,5 @@
-//! Finds the addresses that appear in any cell of a sheet, and warns about those that the import
-//! does not reserve, since pods could get them.
+//! Finds the addresses that appear in any cell of a sheet. If the import does not reserve such an
+//! address, a pod could get it, so this module warns the user.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,8 +14,8 @@ use berthctl_common::addresses;
 /// The maximum number of addresses that are collected from the cells. It is more than the number of
 /// rows that fit into one import.
 pub(super) const MENTIONS_MAX: usize = 500_000;
-/// A range that covers all but this many addresses of a subnet is taken to describe the subnet
-/// itself, and causes no warning.
+/// The tolerance for deciding that a range in a cell just describes a whole subnet. The range may
+/// be shorter than the subnet by this many addresses. Such a range causes no warning.
 const ENDS: u128 = 4;
 
 /// An address or range that was found in a cell of an imported sheet.
@@ -70,8 +70,9 @@ impl Mentions {
         }
     }
 
-    /// Returns a warning for each column or file that contains unreserved addresses, and for each
-    /// new subnet that has no address left for pods.
+    /// Returns two kinds of warnings:
+    /// - one for each column or file that contains addresses which the import does not reserve
+    /// - one for each new subnet that has no address left for pods
     pub fn warnings(&self, rows: &Rows, existing: &[v1::VSwitch]) -> Vec<String> {
         // Give no warnings if any row was refused. Nothing is imported in that case, and the
         // refused rows' addresses would wrongly appear to be unreserved.
@@ -155,8 +156,10 @@ fn skipped(rows: &Rows) -> impl Iterator<Item = AddressRange> {
     skipped.filter_map(|(row, _)| span(&row.name))
 }
 
-/// Returns the addresses that pods cannot get after the import: each subnet's network, broadcast,
-/// gateway and excluded addresses, all reservations, and the imported claims.
+/// Returns the addresses that pods cannot get after the import:
+/// - each subnet's network, broadcast and gateway addresses, and its exclusions
+/// - all reservations
+/// - the addresses of the imported claims
 fn kept_from_pods(
     rows: &Rows,
     existing: &[v1::VSwitch],

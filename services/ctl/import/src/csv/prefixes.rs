@@ -44,8 +44,11 @@ pub(super) fn fill_gateways(to: &mut v1::CreateVSwitchRequest, from: &v1::Create
     }
 }
 
-/// Decides which prefixes become subnets, and skips rows whose addresses are known to lie outside
-/// them. Returns a warning if any new subnet was only inferred from address rows or titles.
+/// Decides which of the imported prefixes become subnets. Also skips the reservations that lie
+/// outside all subnets for a known reason.
+///
+/// Returns a warning if a new subnet has no row of its own, and was only inferred from address rows
+/// or titles.
 pub(super) fn resolve(rows: &mut Rows, subnets: &[v1::VSwitch]) -> Option<String> {
     let existing = Prefixes::new(subnets.iter().flat_map(existing_spans).collect());
     drop_unneeded(rows, &existing);
@@ -172,9 +175,12 @@ fn scopes(rows: &Rows, subnets: &[v1::VSwitch]) -> HashMap<AddressRange, Scope> 
     scopes
 }
 
-/// Skips each imported prefix that contains another prefix of the same scope (zone, VRF, VPC and
-/// network view). Nested prefixes of different scopes are not parent and child but a real conflict,
-/// which is left for the server to refuse.
+/// Skips each imported prefix that contains another prefix, because only the innermost prefixes
+/// become subnets.
+///
+/// This only applies if both prefixes have the same zone, VRF, VPC and network view. Otherwise they
+/// are not parent and child, but really conflict. We leave such a conflict for the server to
+/// refuse.
 fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
     let (imported, scopes) = (Prefixes::of(rows, is_subnet), scopes(rows, subnets));
     for (row, entry) in rows {
@@ -184,8 +190,9 @@ fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
         else {
             continue;
         };
-        // If the row has a name, do not skip it because of an existing subnet inside it. A named
-        // row asks for exactly that subnet, so the overlap must remain an error.
+        // If the row gives its subnet a name, ignore the existing subnets inside it. The user asks
+        // for exactly that subnet, so we must not skip the row. The server will report the overlap
+        // as an error.
         let child = |prefix: &AddressRange| {
             let old = existing
                 .children(*prefix)
@@ -215,9 +222,11 @@ fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
     }
 }
 
-/// Removes the subnets inferred from masks or titles if they overlap an existing subnet or one that
-/// a file states as a CIDR, because masks and titles are often imprecise. Such a subnet is kept if
-/// a reservation would otherwise have no subnet.
+/// Removes subnets that were inferred from a mask or a title, if they overlap a subnet that is
+/// known for certain. Masks and titles are often imprecise. A subnet is certain if it already
+/// exists, or if a file gives its CIDR.
+///
+/// An inferred subnet is kept if a reservation would otherwise have no subnet.
 fn drop_unneeded(rows: &mut Rows, existing: &Prefixes) {
     let named = Prefixes::of(rows, |entry| {
         !matches!(entry, Entry::Implied(_, Origin::Context | Origin::Suffix))
@@ -237,9 +246,9 @@ fn drop_unneeded(rows: &mut Rows, existing: &Prefixes) {
         .iter()
         .any(|(_, entry)| matches!(entry, Some(Entry::Subnet { .. })));
     rows.retain(|(_, entry)| match entry {
-        // If the files list subnets explicitly, infer none from addresses such as `10.0.3.7/24`.
-        // NetBox adds a length to every address, which would bring back prefixes that the user
-        // filtered out of the prefix list.
+        // If the files list subnets explicitly, do not infer any from addresses such as
+        // `10.0.3.7/24`. NetBox adds a prefix length to every address. Inferring subnets from it
+        // would bring back those that the user removed from the list.
         Some(Entry::Implied(_, Origin::Suffix)) if lists_subnets => false,
         Some(Entry::Implied(settings, Origin::Context | Origin::Suffix)) => spans(settings)
             .iter()
@@ -248,8 +257,8 @@ fn drop_unneeded(rows: &mut Rows, existing: &Prefixes) {
     });
 }
 
-/// Removes the inferred subnets that already exist in Berth or that have a row of their own. Such a
-/// row inherits the inferred gateway if it has none.
+/// Removes each inferred subnet that already exists in Berth, or that has a row of its own in the
+/// files. If that row has no gateway, it takes the gateway of the inferred subnet.
 fn drop_implied(rows: &mut Rows, existing: &Prefixes) {
     let listed = Prefixes::of(rows, |entry| !matches!(entry, Entry::Implied(..)));
     let mut implied = HashMap::new();
@@ -282,9 +291,11 @@ fn drop_implied(rows: &mut Rows, existing: &Prefixes) {
     }
 }
 
-/// Skips the reservations outside all subnets for which the files give an explanation, such as a
-/// skipped prefix or a DNS record. No pod can get those addresses. Any other such address may be a
-/// typo, and is left for the server to refuse.
+/// Skips a reservation that lies outside all subnets, if the files explain why. For example, its
+/// prefix was skipped, or it is a DNS record. No pod can get such an address.
+///
+/// An address outside all subnets without an explanation may be a typo. We leave that row for the
+/// server to refuse.
 fn skip_outside(rows: &mut Rows, existing: &Prefixes) {
     let (imported, skipped) = (
         Prefixes::of(rows, is_subnet),

@@ -14,7 +14,7 @@ use super::text::{Text, Unreadable};
 use super::titles::Titles;
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
-/// The number of rows at the start of a file in which the header is searched for.
+/// We look for the header in this many rows at the start of a file.
 const HEADER_WITHIN: usize = 50;
 /// The maximum number of remaining rows to count for an error message. A limit is needed because a
 /// pipe may never end.
@@ -70,8 +70,9 @@ impl<R: Read> Sheet<R> {
                 .enumerate()
                 .filter_map(|(place, cells)| Some((known(cells, mappings)?, *separator, place)))
         });
-        // Choose the first row with the most recognized column names, because a title row may
-        // contain a column name too.
+        // Choose the row with the most recognized column names, and the earliest one if there is a
+        // tie. We cannot take the first row with any such name, because a title row may contain one
+        // too.
         let best = headers.min_by_key(|(known, _, place)| (usize::MAX - known, *place));
         let found = infoblox.or(best.map(|(_, separator, place)| (separator, place)));
         let (separator, place) = found.ok_or_else(|| no_header(&heads))?;
@@ -134,9 +135,9 @@ impl<R: Read> Sheet<R> {
         let (Some(text), None) = (filled.next(), filled.next()) else {
             return Ok(false);
         };
-        // A lone CIDR that is also a valid row normally means a range to reserve. Treat it as a
-        // title only if the sheet has had a title before, and the header is repeated directly below
-        // it.
+        // A row with nothing but a CIDR could be a title. But if it also parses as a data row, it
+        // normally means a range to reserve. Then treat it as a title only if the sheet already had
+        // a title, and the header is repeated directly below this row.
         if is_valid_row && (self.titles.latest().is_none() || !self.is_above_header()?) {
             return Ok(false);
         }
@@ -291,8 +292,8 @@ pub(super) fn is_address(cell: &str) -> bool {
     cell.contains(['.', ':']) && (parse::ranges(cell).is_ok() || parse::address(cell).is_ok())
 }
 
-/// Returns true if `cells` looks like a data row rather than a title. A row with only a CIDR does
-/// not count, because it may be a title.
+/// Returns true if `cells` looks like a data row rather than a title. A row with nothing but a CIDR
+/// may be a title, so the result is false for it.
 fn is_data(cells: &[String]) -> bool {
     let is_range = |cell: &String| parse::ranges(cell).is_ok();
     let filled = cells.iter().filter(|cell| !cell.is_empty()).count();
@@ -307,8 +308,8 @@ fn known(cells: &[String], mappings: &[Mapping]) -> Option<usize> {
         .iter()
         .filter(|one| one.column != Column::Unknown)
         .count();
-    // Subtract one for each address in the row. In a title such as "Subnet,10.1.0.0/24", the name
-    // labels the adjacent cell and is not a column header.
+    // Subtract one for each address in the row. In a title such as "Subnet,10.1.0.0/24", the word
+    // "Subnet" labels the next cell, and must not count as a column header.
     let labels = || cells.iter().filter(|cell| is_address(cell)).count();
     header
         .iter()
@@ -329,8 +330,8 @@ fn cell(raw: &str) -> String {
         .filter(|line| !line.is_empty())
         .collect();
     let text = lines.join(" ").replace('\u{a0}', " ");
-    // Strip the quotes that the CSV reader leaves in place: those after a leading space, and those
-    // of Excel's `="text"` notation.
+    // Strip the quotes that the CSV reader leaves in place. It does so if a space precedes the
+    // opening quote, and for Excel's `="text"` notation.
     let quoted = text
         .strip_prefix("=\"")
         .or(text.strip_prefix('"').filter(|_| raw.starts_with(' ')));

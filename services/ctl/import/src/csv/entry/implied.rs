@@ -10,7 +10,8 @@ use super::super::columns::{Column, Heading};
 use super::super::titles::Titles;
 use super::{Cells, Entry};
 
-/// Where the file states an inferred subnet. The variants are ordered from most to least explicit.
+/// Says from which part of the file a subnet was inferred. The variants are ordered from most to
+/// least explicit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in super::super) enum Origin {
     /// The subnet is a CIDR in its own column, in a row that reserves a single address.
@@ -40,16 +41,16 @@ pub(super) fn prefix_length(text: &str) -> Option<u8> {
     (!text.contains(':')).then_some(network.prefix_len())
 }
 
-/// Returns true if `cell` is a prefix length in a column such as "CIDR", "Prefix" or "Subnet",
-/// where users sometimes put one. A plain number under "Subnet" is treated as a vSwitch name
-/// instead.
+/// Returns true if `cell` is a prefix length in a column such as "CIDR", "Prefix" or "Subnet".
+/// Users sometimes write only the length there. A plain number under "Subnet" is an exception: it
+/// is treated as a vSwitch name.
 pub(super) fn is_length(heading: &Heading, cell: &str) -> bool {
     let is_name = heading.text.eq_ignore_ascii_case("subnet") && !cell.contains(['/', '.']);
     heading.column == Column::Cidr && !is_name && prefix_length(cell).is_some()
 }
 
-/// Returns whether the row's address is the network address for the row's mask, so that the row
-/// describes a subnet. Returns `None` if the row has no valid address.
+/// Returns `Some(true)` if the row describes a subnet rather than a host, because its address is
+/// the network address for its mask. Returns `None` if the row has no valid address.
 pub(super) fn is_network(cells: &Cells) -> Option<bool> {
     let address = parse::address(cells.peek(Column::Address)?).ok()?;
     let network = parse::network(&format!("{address}/{}", cells.mask()));
@@ -72,9 +73,9 @@ pub(super) enum Around {
     Unknown,
 }
 
-/// Infers the subnet that contains `range` from the row's cells and the sheet's titles. `written`
-/// is the text of the address cell. `best` is the origin to assign if the CIDR has a column of its
-/// own.
+/// Infers the subnet that contains `range`, from the row's cells and the sheet's titles. `written`
+/// is the text of the address cell. If the subnet's CIDR is found in a column of its own, the
+/// result gets the `Origin` given in `best`.
 pub(super) fn around(
     cells: &mut Cells,
     range: AddressRange,
@@ -89,7 +90,8 @@ pub(super) fn around(
             return Around::Link;
         }
         // Infer no subnet if the range covers the whole CIDR, apart from the network, gateway and
-        // broadcast addresses. Such a range merely describes the CIDR.
+        // broadcast addresses. The row then reserves that entire network, so it is not a subnet for
+        // pods.
         let is_whole = range.size().saturating_add(3).ilog2() >= u32::from(host_bits(cidr));
         if is_whole || cells.has(Column::VSwitch) {
             return Around::Unknown;
@@ -160,7 +162,8 @@ fn stated(
     }
 }
 
-/// Returns the subnet that a sheet's title states, for a sheet whose table has no rows.
+/// Returns the subnet that a sheet's title names. The caller uses this for a sheet whose table has
+/// no rows.
 pub(in super::super) fn of_title(titles: &Titles) -> Option<Entry> {
     let cidr = titles.latest()?;
     Some(Entry::Implied(

@@ -25,8 +25,8 @@ const FREE_WORDS: [&str; 7] = [
     "not used",
 ];
 
-/// Returns one reservation for each address or range in the row, preceded by their subnet if the
-/// row states one.
+/// Returns one reservation for each address or range in the row. If the row also gives their
+/// subnet, that subnet is returned first.
 pub(super) fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
     let is_dns_record = cells.source == Source::Infoblox(Object::DnsRecord);
     let written = cells.peek(Column::Address).unwrap_or_default();

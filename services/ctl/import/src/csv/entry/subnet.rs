@@ -13,8 +13,8 @@ use super::{Cells, Entry, Source, listed, skipped};
 use berthctl_common::options::boolean;
 use berthctl_common::time;
 
-/// The maximum length of a tag column's header, which is copied into every row. It is well above
-/// the longest tag key that the servers accept.
+/// The maximum length of a tag column's header. A limit is needed because the header is copied into
+/// every row. It is well above the longest tag key that the servers accept.
 const TAG_HEADING_BYTES_MAX: usize = 256;
 /// The longest cooling period (the delay before a released address is reused) that the servers
 /// accept.
@@ -153,8 +153,8 @@ fn networks(cells: &mut Cells) -> Result<v1::CreateVSwitchRequest, String> {
             text,
         )?;
     }
-    // In Berth's own export, an empty gateway means that the subnet has none. Say so explicitly,
-    // because the server would otherwise use the default gateway.
+    // In Berth's own export, an empty gateway means that the subnet has none. Send "none" in that
+    // case, because the server would replace an empty value with the default gateway.
     let families = [
         (&settings.ipv4_cidr, &mut settings.ipv4_gateway),
         (&settings.ipv6_cidr, &mut settings.ipv6_gateway),
@@ -236,7 +236,7 @@ fn tags(cells: &mut Cells) -> Result<HashMap<String, String>, String> {
         tags.extend(aws::tags(list)?);
     }
     for tag in plain.iter().flat_map(|text| text.split([',', ';'])) {
-        // Give a tag without a value, as NetBox exports them, the value "true".
+        // NetBox exports tags without values. Give such a tag the value "true".
         let (key, value) = tag.split_once('=').unwrap_or((tag, "true"));
         tags.extend(
             (!key.trim().is_empty()).then(|| (key.trim().to_owned(), value.trim().to_owned())),
