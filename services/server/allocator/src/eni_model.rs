@@ -1,9 +1,9 @@
-//! The model of a node's ENIs, which decides on which ENI a pod fits. The ENI manager, the
-//! scheduler, `explain` and the import all use it. This code does no I/O.
+//! A model of a node's ENIs, which decides on which ENI a pod fits. The ENI manager, the scheduler,
+//! `explain` and the import all use it. This code does no I/O.
 //!
 //! Each ENI has a [`Class`]: its vSwitch and security groups. [`NodeSpec::need`] turns a pod's
-//! settings into a [`Need`], or fails if the node can never meet them. [`NodeEnis::serve`] then
-//! returns the steps that give the pod an address, or the resource that is lacking.
+//! settings into a [`Need`], or fails if the node can never satisfy them. [`NodeEnis::serve`] then
+//! returns either the steps that give the pod an address, or the resource that has run out.
 //!
 //! The model counts an IPv4 address and its IPv6 partner as one address.
 
@@ -68,8 +68,9 @@ pub struct NodeEnis {
     pub can_create: bool,
     /// True if an idle static address can be moved off this node and stored on a detached ENI.
     pub can_park: bool,
-    /// The combinations of vSwitch and security groups, from PodNetworking rules and claims, that
-    /// the cloud currently rejects. The groups are always listed explicitly.
+    /// The combinations of vSwitch and security groups for which the cloud currently rejects
+    /// requests. They come from PodNetworking rules and claims. Unlike in [`Class`], an empty list
+    /// never stands for the pool's groups here.
     pub refused_classes: Vec<(VSwitchId, Vec<SecurityGroup>)>,
     /// The security groups of PodNetworking rules and claims that cannot be used for any ENI.
     pub bad_groups: Vec<SecurityGroup>,
@@ -88,8 +89,8 @@ pub struct EniUsage {
     /// The number of unused addresses that a pod could take, including those that a cloud job is
     /// still assigning.
     pub warm: u32,
-    /// The number of unused addresses that no pod can take yet. They are cooling after their
-    /// release, lent to the agent, or being unassigned.
+    /// The number of unused addresses that no pod can take yet. Such an address is lent to the
+    /// agent, is being unassigned, or is in the cooling period that follows a release.
     pub pending: u32,
     /// The number of static addresses on the ENI that no pod is currently using.
     pub parked: u32,
@@ -111,8 +112,9 @@ pub enum Status {
     Removed,
 }
 
-/// The state of an ENI's primary address. It is tracked separately, because it cannot leave its
-/// ENI. On a shared ENI, it is therefore never used as a static address.
+/// The state of an ENI's primary address. This address is tracked separately, because it cannot
+/// leave its ENI. For the same reason, the primary address of a shared ENI is never used as a
+/// static address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Primary {
     Taken,
@@ -187,8 +189,8 @@ impl NodeSpec {
 
     /// Returns true if a pod with this need may use an ENI of the given kind and class.
     pub fn fits(&self, need: &Need, kind: EniKind, class: &Class) -> bool {
-        // An ENI with a rule's own security groups stays closed to ordinary pods, even if the pool
-        // later gets the same groups.
+        // An ENI that was created with a PodNetworking rule's own security groups never takes pods
+        // that use the pool's groups. That holds even if the pool later gets the same groups.
         let is_for_others = !need.is_member && need.groups.is_empty() && !class.groups.is_empty();
         need.is_member == (kind == EniKind::Member)
             && need.vswitches.contains(&class.vswitch)
@@ -204,14 +206,15 @@ impl NodeSpec {
         }
     }
 
-    /// Returns true if an ENI of this class serves pods that have no PodNetworking rule. Only such
-    /// ENIs keep the node's warm (pre-allocated) addresses.
+    /// Returns true if an ENI of this class is ordinary: it has the pool's default settings, and so
+    /// serves pods without a PodNetworking rule. Only ordinary ENIs hold the node's warm
+    /// (pre-allocated) addresses.
     pub fn is_ordinary(&self, class: &Class) -> bool {
         class.groups.is_empty() && self.pool.takes_from(class.vswitch)
     }
 
-    /// Returns true if the pool's ordinary ENIs, and so the node's warm (pre-allocated) addresses,
-    /// can serve this need.
+    /// Returns true if a pod with this need can use an ENI with the pool's default settings. Such a
+    /// pod can take one of the node's warm (pre-allocated) addresses.
     pub fn takes_warm(&self, need: &Need) -> bool {
         !need.is_member
             && need
@@ -225,8 +228,9 @@ impl NodeSpec {
         need.is_member || self.addresses_per_eni == 1
     }
 
-    /// Returns the class that a new ENI for this need would have. If a rule only repeats the pool's
-    /// settings, its pods share the pool's ordinary ENIs.
+    /// Returns the class (vSwitch and security groups) that a new ENI for this need would have. A
+    /// PodNetworking rule may specify the same settings as the pool. Its pods then share the pool's
+    /// default ENIs.
     pub fn class_for(&self, need: &Need, vswitch: VSwitchId) -> Class {
         let groups = if need.is_member {
             self.groups_or_pools(&need.groups).to_vec()

@@ -18,8 +18,9 @@ pub struct Holder<'a> {
     pub left: Option<TimeLeft>,
 }
 
-/// Returns text that lists the events which would prove that the old pod is gone, and the command
-/// with which an administrator can confirm it. The text has no final period.
+/// Returns text for an error message about a static address that an old pod still holds. It lists
+/// the events that would prove that the pod is gone. It also gives the command with which an
+/// administrator can confirm this manually. The text has no final period.
 pub fn awaited(claim: &ClaimName, vswitch: &VSwitch, holder: Holder<'_>) -> String {
     let node = holder.node;
     let by_itself = format!(
@@ -43,11 +44,13 @@ pub fn no_surge_command(namespace: &str, deployment: &str) -> String {
     format!("kubectl patch deployment {deployment} -n {namespace} -p '{patch}'")
 }
 
-/// Returns the time in ms until the expiry of the node's session frees the address, if the agent
-/// does not renew it.
+/// Returns how many ms remain until the old node's session expires and so frees the address,
+/// assuming that the agent does not renew it.
 ///
-/// Returns `None` if an expiry would not free the address, or the time is unknown. It also does so
-/// if the agent renewed recently, because it will then probably renew again.
+/// Returns `None` in these cases:
+/// - An expiry would not free the address.
+/// - The remaining time is unknown.
+/// - The agent has renewed the session recently, and so will probably renew it again.
 pub(crate) fn by_itself_ms(vswitch: &VSwitch, holder: Holder<'_>) -> Option<u64> {
     let left = holder.left.filter(|_| is_open_fence(vswitch, holder))?;
     (left.heard_ms_ago > left.expires_in_ms).then_some(left.expires_in_ms)
@@ -60,14 +63,15 @@ fn is_open_fence(vswitch: &VSwitch, holder: Holder<'_>) -> bool {
     session.is_some_and(|session| is_fenced(vswitch, session))
 }
 
-/// Returns true if the session is open, and its agent blocks this vSwitch's static addresses when
-/// the session expires (fencing `lease`).
+/// Returns true if the session is open, and its agent will block this vSwitch's static addresses
+/// when the session expires. This requires the vSwitch's fencing mode to be `lease`.
 pub fn is_fenced(vswitch: &VSwitch, session: &Session) -> bool {
     let fences = session.fences_since.is_some() && session.expired.is_none();
     fences && vswitch.fencing() == Fencing::Lease
 }
 
-/// Returns true if any pod on the node has a static address in a vSwitch with fencing `lease`.
+/// Returns true if any pod on the node has a static address from a vSwitch whose fencing mode is
+/// `lease`. In that mode, the node blocks the address when its session expires.
 pub fn has_leases(ledger: &Ledger, node: NodeId) -> bool {
     ledger.node_allocations(node).any(|row| {
         let vswitch = ledger.vswitch(row.vswitch);

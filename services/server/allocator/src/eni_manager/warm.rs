@@ -10,8 +10,8 @@ use berth_domain::row::{Change, VSwitch};
 use berthd_facts::Facts;
 use std::net::IpAddr;
 
-/// The pause before a node requests warm (pre-allocated) addresses again from a vSwitch that had
-/// none. Pre-allocation is only an optimization, so other nodes' pods come first.
+/// How long a node waits before it asks an exhausted vSwitch for warm (pre-allocated) addresses
+/// again. Pre-allocation is only an optimization, so waiting pods on other nodes come first.
 const REST_MS: u64 = 5_000;
 
 #[derive(Debug)]
@@ -39,9 +39,9 @@ impl Warm {
         }
     }
 
-    /// Takes one warm (pre-allocated) address of each IP family for the caller, or returns `None`
-    /// if there is no complete set. Addresses that some node's NetworkPolicy rules still associate
-    /// with a previous pod are used last.
+    /// Takes one warm (pre-allocated) address of each IP family, or returns `None` if there is no
+    /// complete set. The NetworkPolicy rules on some node may still treat an address as its
+    /// previous pod's. Such addresses are used last.
     pub fn take(
         &mut self,
         vswitch: VSwitchId,
@@ -97,8 +97,9 @@ impl Warm {
         self.stock.observe(change);
     }
 
-    /// Takes the warm (pre-allocated) addresses that exceed the node's target, or are in another
-    /// vSwitch than `home`. The caller must free them.
+    /// Takes the warm (pre-allocated) addresses that the node should not keep. These are the
+    /// addresses above the node's target, and those from any vSwitch other than `home`. The caller
+    /// must free them.
     pub(crate) fn surplus(
         &mut self,
         home: Option<VSwitchId>,

@@ -60,8 +60,8 @@ pub(super) struct Add {
     pub group: Option<Arc<BindGroup>>,
     /// The pod's address request, as computed for the last decision.
     pub wishes: Wishes,
-    /// Whether the ADD follows its network's CNI configuration, or has an exception from it. It is
-    /// `Unknown` until the configuration has been applied.
+    /// Whether the ADD follows its network's CNI configuration, or is exempt because the network
+    /// has pods from an earlier release. It is `Unknown` until the configuration has been applied.
     pub provenance: Provenance,
     pub phase: Phase,
 }
@@ -96,7 +96,8 @@ pub(super) struct Del {
     pub callers: Vec<Reply<Releasing>>,
     /// The monotonic time at which the DEL's proposal is dropped if it is not in a raft entry yet.
     pub until_ms: u64,
-    /// The numbers of the GCs that are waiting for this release. Empty for a real DEL.
+    /// The numbers of the CNI GC requests that are waiting for this release. Empty if the release
+    /// comes from a DEL.
     pub jobs: Vec<u64>,
     /// The number of the proposal that releases the addresses, once it has been made.
     pub proposed: Option<u64>,
@@ -202,13 +203,13 @@ impl Del {
         }
     }
 
-    /// Merges `other` into this DEL if one release serves both, and otherwise returns it. The CNI
-    /// plugin and the runtime both retry slow DELs, and queueing every retry would make all of them
-    /// slower still.
+    /// Merges `other` into this DEL if one release serves both, and otherwise returns `other`. Both
+    /// the CNI plugin and the runtime retry slow DELs. Queueing every retry would make them even
+    /// slower.
     ///
-    /// An exact resend can be merged at any time. A DEL that was invoked at another time is merged
-    /// only before this one is proposed. The later invocation time is then used, because it
-    /// releases everything that the earlier one would.
+    /// An identical DEL can be merged at any time. A DEL with a different invocation time is merged
+    /// only if this one has not been proposed yet. The later of the two times is then used, because
+    /// a later DEL releases everything that an earlier one would.
     pub fn join(&mut self, other: Self) -> Option<Self> {
         let (own, others) = (self.request.invoked_at_ms, other.request.invoked_at_ms);
         if !self.is_alike(&other) || (own != others && self.proposed.is_some()) {

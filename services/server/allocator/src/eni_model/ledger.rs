@@ -12,9 +12,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 impl NodeEnis {
-    /// Builds the model of a node's ENIs, or returns `None` if the node is in no pool. `free` lists
-    /// only the vSwitches that are currently unusable, because the free addresses of the others are
-    /// shared by all nodes.
+    /// Builds the model of a node's ENIs, or returns `None` if the node is in no pool.
+    ///
+    /// The model's `free` map lists only the vSwitches that are currently unusable, with a count
+    /// of 0. The other vSwitches are treated as unlimited, because all nodes share their free
+    /// addresses.
     pub fn of(
         ledger: &Ledger,
         node: &Node,
@@ -43,7 +45,7 @@ impl NodeEnis {
 }
 
 /// Returns every non-empty list of security groups that a pool, node, PodNetworking rule or claim
-/// uses. The lists of pools that contain this vSwitch come first.
+/// uses. The first lists are from the pools that contain `vswitch`.
 pub(crate) fn named_groups(
     ledger: &Ledger,
     vswitch: VSwitchId,

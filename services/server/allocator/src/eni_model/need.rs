@@ -178,9 +178,9 @@ impl NodeSpec {
         })
     }
 
-    /// Changes `need` so that the pod keeps its claim's existing trunk member ENI, `own`, even if
-    /// no rule asks for one. This applies if the node supports trunks, and the ENI has the right
-    /// security groups.
+    /// Lets a pod keep the trunk member ENI that its claim already has (`own`), even if no rule
+    /// asks for a member ENI. This updates `need` if the node supports trunks, and the ENI has the
+    /// right security groups.
     pub fn keep_member(&self, need: &mut Need, own: &Eni, settings: &impl Settings) {
         if own.kind == EniKind::Member
             && self.member_slots != Some(0)
@@ -291,8 +291,9 @@ impl NodeSpec {
         } else if vswitch.cloud.is_none() {
             "it has no cloud ID, so it cannot have ENIs; use a vSwitch of the VPC".to_owned()
         } else if is_in_a_rule && !is_in_its_rule && !claim.is_some_and(|claim| claim.is_explicit) {
-            // A claim that an ADD created does not grant access to a rule's vSwitch. The next pod
-            // with the same name or key may be unrelated, and not selected by the rule.
+            // The vSwitch belongs to a PodNetworking rule that does not select this pod. Having a
+            // claim there is not enough if an ADD created the claim automatically. A later pod with
+            // the same name or key may be unrelated to the pod that the rule selected.
             format!(
                 "it is not in pool {pool}, and the PodNetworking that names it does not apply to this pod; let that rule select the pod \
                  (see `berthctl policy list`), or give the pod a new claim with `berthctl claim create`"

@@ -13,7 +13,8 @@ pub enum Step {
     Take(usize),
     /// The pod's new or static address is assigned to the ENI.
     Assign(usize),
-    /// The pod waits until one of the ENI's cooling or lent addresses becomes available.
+    /// The pod waits for one of the ENI's addresses that is temporarily unavailable. Such an
+    /// address was recently released, or is lent to the agent.
     Await(usize),
     /// A warm (pre-allocated) address is unassigned from a full ENI, to make room.
     Unassign(usize),
@@ -29,8 +30,8 @@ pub enum Step {
 }
 
 impl NodeEnis {
-    /// Returns the steps, in order, that give one more pod an address. It prefers the quickest way,
-    /// and uses ways that displace other addresses or ENIs last.
+    /// Returns the steps, in order, that give one more pod an address. The quickest option is
+    /// preferred. Removing other addresses or ENIs to make room is the last resort.
     pub fn serve(&self, need: &Need) -> Result<Vec<Step>, Shortage> {
         // Check the node's pod limit first. Pods on trunk member ENIs count towards it too.
         let pods: u32 = self.enis.iter().map(|eni| eni.pods).sum();
@@ -88,9 +89,9 @@ impl NodeEnis {
             .sum()
     }
 
-    /// Counts a pod whose idle static address is already on this ENI, and returns true if the pod
-    /// may use the ENI. Otherwise the address is counted as leaving the ENI, and the caller must
-    /// still find a place for it.
+    /// Accounts for a pod whose static address is already on the ENI with this `number`, but not in
+    /// use. Returns true if the pod may use that ENI. Otherwise the address is counted as leaving
+    /// the ENI, and the caller must still find a new place for it.
     pub fn unpark(&mut self, need: &Need, number: EniNumber) -> bool {
         let Some(eni) = self
             .enis
@@ -158,9 +159,9 @@ impl NodeEnis {
         }
     }
 
-    /// Returns the index of the fullest open ENI that fits the need and satisfies `is_wanted`.
-    /// Filling the fullest ENI first lets the others become empty, so that their slots can be
-    /// freed.
+    /// Returns the index of the fullest ENI that accepts new pods, fits the need and satisfies
+    /// `is_wanted`. Filling the fullest ENI first lets the other ENIs become empty, so that their
+    /// slots can be freed.
     fn fullest(&self, need: &Need, is_wanted: impl Fn(&EniUsage) -> bool) -> Option<usize> {
         let found = self.enis.iter().enumerate().filter(|(_, eni)| {
             eni.status == Status::Open
@@ -348,9 +349,9 @@ impl NodeEnis {
         Ok(steps)
     }
 
-    /// Returns the steps that free one of `slots` ENI slots, either on the trunk or on the
-    /// instance. The list is empty if a slot is already free, and `None` is returned if none can be
-    /// freed.
+    /// Finds a free ENI slot, either on the trunk or on the instance, where `slots` is the total
+    /// number of slots. Returns the steps that free a slot, which are empty if one is free already.
+    /// Returns `None` if no slot can be freed.
     fn slot(&self, on_trunk: bool, slots: u32) -> Option<Vec<Step>> {
         let takes_one = |eni: &EniUsage| {
             eni.status != Status::Removed && (eni.kind == EniKind::Member) == on_trunk
@@ -363,7 +364,8 @@ impl NodeEnis {
             .collect();
         let missing = (enis.len() + 1).saturating_sub(slots as usize);
         // A claim's dedicated ENI can always be removed, because it is only detached and keeps its
-        // address. A shared ENI with idle static addresses needs another place to store them.
+        // address. A shared ENI with unused static addresses can be removed only if those addresses
+        // can be stored elsewhere.
         let is_dedicated = on_trunk || self.spec.addresses_per_eni == 1;
         enis.retain(|(_, eni)| {
             let guards_addresses =

@@ -22,8 +22,8 @@ pub(in crate::eni_manager) struct Inventory {
     /// followed by ENIs that are only proposed, or are moving to another node.
     pub model: NodeEnis,
     pub details: Vec<EniDetail>,
-    /// The vSwitches that have no free addresses. For waiting pods, they can still reclaim other
-    /// nodes' warm (pre-allocated) addresses.
+    /// The vSwitches that have no free addresses. A waiting pod can still get an address from such
+    /// a vSwitch, if another node gives back a warm (pre-allocated) one.
     pub dry: BTreeSet<VSwitchId>,
     /// The vSwitches in which the cloud has rejected a request for several addresses. A request for
     /// a single address may still succeed.
@@ -54,8 +54,8 @@ pub(in crate::eni_manager) struct EniDetail {
     /// The addresses that a delayed unassign call may still remove from this ENI. They must not be
     /// assigned to it again yet.
     pub left: Vec<IpAddr>,
-    /// The number of address sets that belong to jobs with an unknown outcome, which deleting the
-    /// ENI would end.
+    /// The number of address sets that are tied up in jobs whose outcome is unknown. Deleting the
+    /// ENI would end those jobs.
     pub in_doubt: u32,
     /// True if a new job may start on this ENI: it exists, Berth may change it, and no call for it
     /// is in progress.
@@ -72,9 +72,11 @@ impl Inventory {
         self.model.enis.iter().zip(&self.details)
     }
 
-    /// Returns the claims whose addresses one job should assign: `first`, and as many `others` as
-    /// one API call accepts. One rejected address fails the whole call. So a claim is assigned
-    /// alone if another resource has taken its address, or after a rejection.
+    /// Selects the claims whose addresses one job should assign: `first`, and as many of `others`
+    /// as one API call accepts.
+    ///
+    /// One rejected address fails the whole call. So a claim is assigned alone if another resource
+    /// has taken its address, or if the cloud has already rejected a batch in this vSwitch.
     pub fn batch<'a>(
         &self,
         first: &'a Claim,
@@ -95,8 +97,8 @@ impl Inventory {
         [first].into_iter().chain(others).take(most).collect()
     }
 
-    /// Returns true if a shared ENI that must leave its node should be detached instead of deleted,
-    /// because it stores static addresses.
+    /// Decides how to remove a shared ENI from its node. Returns true if the ENI holds static
+    /// addresses, and so should be detached instead of deleted.
     pub fn detaches(&self, eni: &EniDetail) -> bool {
         self.version >= INTEGRITY
             && eni
@@ -122,11 +124,14 @@ impl EniDetail {
         }
     }
 
-    /// Removes the addresses that have an elastic IP (EIP) from `warm` and `parked`, each with an
-    /// IPv6 partner, and returns how many sets were removed. They are then counted like addresses
-    /// in use, because the cloud does not document what unassigning them does to the EIP.
+    /// Keeps the planner from touching unused addresses that have an elastic IP (EIP). The cloud
+    /// does not document what happens to the EIP when its address is unassigned.
+    ///
+    /// This removes those addresses from `warm` and `parked`, each with an IPv6 partner. It returns
+    /// the number of removed sets, which the caller counts as being in use.
     pub fn set_eips_aside(&mut self, errors: &CloudErrors) -> u32 {
-        // A claim's primary address is not set aside, because its EIP moves with the ENI.
+        // A static address that is the ENI's primary address is not set aside. It moves together
+        // with the ENI, and its EIP moves too.
         let is_pinned = |addresses: &mut Vec<IpAddr>| {
             !addresses.contains(&self.row.primary)
                 && addresses.iter().any(|at| errors.eips.contains_key(at))
@@ -145,7 +150,8 @@ impl EniDetail {
     }
 
     /// Adds the addresses of one of the ENI's cloud jobs to `usage`, and updates `is_ready`. A job
-    /// that is only waiting for a call with an unknown outcome to expire does not block new jobs.
+    /// normally blocks new jobs on its ENI. The exception is a job that is only waiting in case an
+    /// earlier call still takes effect.
     pub fn count_job(&mut self, usage: &mut EniUsage, job: &Job, ledger_ms: u64) {
         let is_stuck = is_stuck(job, ledger_ms);
         let brings = !is_stuck
@@ -161,8 +167,8 @@ impl EniDetail {
         match self.row.state {
             EniState::Leaving if is_stuck => usage.status = Status::Stuck,
             EniState::Leaving => {}
-            // Count a stuck job's addresses as in use. A call with an unknown outcome may block
-            // their places for 15 minutes.
+            // Count a stuck job's addresses as in use. After a call with an unknown outcome, they
+            // may take up room on the ENI for 15 minutes.
             EniState::InUse | EniState::Kept if is_stuck => usage.pods += sets,
             _ if job.claim.is_some() && job.work.brings() => usage.pods += sets,
             _ if brings => usage.warm += sets,
@@ -185,9 +191,10 @@ impl EniDetail {
         self.is_ready && usage.pods + usage.pending <= self.in_doubt
     }
 
-    /// Returns a reduced address limit for an ENI on which the cloud has rejected an assignment, or
-    /// `None` otherwise. Once the pause after the rejection is over, the limit allows one more
-    /// address. See [`EniUsage::limit`].
+    /// Returns a reduced address limit if the cloud has refused to assign an address to this ENI,
+    /// and `None` otherwise. The limit is the ENI's current number of addresses. Once the pause
+    /// after the refusal is over, the limit is one higher, to allow another attempt. See
+    /// [`EniUsage::limit`].
     pub fn limit(
         &self,
         usage: &EniUsage,
@@ -212,8 +219,8 @@ pub(in crate::eni_manager) fn is_stuck(job: &Job, ledger_ms: u64) -> bool {
     ledger_ms >= job.step_since_ms + STUCK_MS
 }
 
-/// Returns how many pod places on an ENI these addresses take. An IPv4 address and an IPv6 address
-/// share one place.
+/// Returns how many pods these addresses can serve. An IPv4 address and an IPv6 address serve one
+/// pod together.
 pub(in crate::eni_manager) fn sets(addresses: &[IpAddr]) -> u32 {
     let ipv4 = addresses.iter().filter(|at| at.is_ipv4()).count();
     ipv4.max(addresses.len() - ipv4) as u32

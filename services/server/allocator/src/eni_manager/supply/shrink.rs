@@ -9,9 +9,10 @@ use berth_domain::version::INTEGRITY;
 use std::cmp::Reverse;
 use std::net::IpAddr;
 
-/// Returns the jobs that release ENIs and addresses which no pod in the `planned` model needs. Only
-/// the pool's ordinary, open ENIs keep warm (pre-allocated) addresses, and they release just
-/// `surplus` sets.
+/// Returns the jobs that release the ENIs and addresses which no pod in the `planned` model needs.
+///
+/// Warm (pre-allocated) addresses are kept only on ENIs that accept new pods and have the pool's
+/// default settings. From those ENIs, only `surplus` address sets are released.
 pub(super) fn unneeded(inventory: &Inventory, planned: &NodeEnis, surplus: u32) -> Vec<Action> {
     if inventory.keeps_all {
         return Vec::new();
@@ -41,8 +42,9 @@ pub(super) fn unneeded(inventory: &Inventory, planned: &NodeEnis, surplus: u32) 
     whole.or_else(part).into_iter().collect()
 }
 
-/// Returns the jobs that remove addresses from their ENIs in the ledger, if they are already
-/// missing in the cloud. A static address is then assigned again, as after any move.
+/// Handles addresses that the ledger lists on an ENI, but that are missing in the cloud. Returns
+/// the jobs that remove them from the ENI in the ledger too. A static address is later assigned
+/// again, as after any move.
 pub(super) fn missing(inventory: &Inventory) -> Vec<Action> {
     let enis = inventory
         .enis()
@@ -64,11 +66,12 @@ pub(super) fn missing(inventory: &Inventory) -> Vec<Action> {
     actions.collect()
 }
 
-/// Returns the jobs that release up to `sets` warm (pre-allocated) address sets to an exhausted
-/// vSwitch, for which `pods` pods are waiting.
+/// Returns the jobs that give up to `sets` warm (pre-allocated) address sets back to an exhausted
+/// vSwitch. `pods` is the number of pods that are waiting for that vSwitch.
 ///
-/// A primary address is released last, by deleting its ENI regardless of age, and only for a
-/// waiting pod. ENIs that suit one of this node's `waiting` pods keep their addresses.
+/// A primary address can only be released by deleting its ENI. That is done last and only for a
+/// waiting pod, but regardless of the ENI's age. An ENI keeps its addresses if one of this node's
+/// `waiting` pods can use it.
 pub(in crate::eni_manager) fn yielded(
     inventory: &Inventory,
     waiting: &[&Need],
@@ -115,9 +118,9 @@ fn emptiest_first(inventory: &Inventory) -> impl Iterator<Item = (&EniUsage, &En
     enis.into_iter()
 }
 
-/// Returns the next job that empties an ENI which is no longer needed. It releases warm
-/// (pre-allocated) addresses, and from a closed ENI also idle static ones. A recently created ENI
-/// itself is kept until a pod needs its slot.
+/// Returns the next job for emptying an ENI that is no longer needed. The job releases warm
+/// (pre-allocated) addresses. If the ENI is closed to new pods, unused static addresses are moved
+/// off it too. A recently created ENI is not deleted until a pod needs its slot.
 fn drain(inventory: &Inventory, usage: &EniUsage, eni: &EniDetail) -> Option<Action> {
     if usage.status == Status::Closed && usage.pods == 0 && inventory.detaches(eni) && may_go(eni) {
         return (usage.pending == 0).then_some(Action::Detach(eni.row.number));
