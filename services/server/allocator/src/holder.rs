@@ -1,19 +1,19 @@
 //! Decides whether the pod that holds an address (the holder) is gone, although no DEL has arrived
-//! for it. This module only reads state, and the router acts on its verdicts.
+//! for it. This module only reads state and returns a [`Verdict`]. The router acts on it.
 //!
-//! | proof | how long it must last |
+//! | Proof that the pod is gone | How long it must hold |
 //! |---|---|
-//! | the node's agent has blocked the sandbox, which it is asked to do once Kubernetes has given up on the pod | |
-//! | the node's runtime makes calls only with a different boot ID | 10 s |
-//! | a ready kubelet reports a different boot ID | 60 s |
-//! | the node is out of service, or both the node and the pod are deleted | 30 s, unless a pod is waiting |
-//! | the pod had terminated before it was deleted, and its kubelet is ready | 90 s |
-//! | while a pod is waiting: the cloud reports the instance as off, a lease has expired, or [the overlay](overlay) drops the pod's packets | |
+//! | The node's agent has blocked the sandbox. It is asked to once Kubernetes has given up on the pod. | at once |
+//! | The node's runtime makes calls only with a different boot ID. | 10 s |
+//! | A ready kubelet reports a different boot ID. | 60 s |
+//! | The node is out of service, or both the node and the pod are deleted. | 30 s, unless a pod is waiting |
+//! | The pod had terminated before it was deleted, and its kubelet is ready. | 90 s |
+//! | Only if a pod is waiting: the cloud reports the instance as off, a lease has expired, or [the overlay](overlay) drops the pod's packets. | at once |
 //!
-//! An open agent session overrides all evidence from Kubernetes, because a Node can be deleted or
-//! tainted while its pods still run. Sessions are stored in the ledger, so this also holds for a
-//! new leader that the agent has not contacted yet. A machine that [still answers probes](liveness)
-//! overrides that evidence too.
+//! Evidence from Kubernetes does not count while the node's agent has an open session, because a
+//! Node can be deleted or tainted while its pods still run. Sessions are stored in the ledger, so
+//! even a new leader knows about them before the agent contacts it. That evidence also does not
+//! count while the machine [still answers probes](liveness).
 
 mod failover;
 mod liveness;
@@ -38,22 +38,23 @@ use berthd_replica::planted::{self, Planted};
 use std::cell::{LazyCell, OnceCell};
 use std::sync::Arc;
 
-/// How long a node must make calls only with a new boot ID before its old boot counts as ended. If
-/// two running machines share a node name, neither is quiet for this long. It is still short enough
-/// for pods that are waiting for their own node's old addresses.
+/// A node's old boot counts as ended once all of the node's calls have had a new boot ID for this
+/// long. The delay guards against two running machines that share a node name, because neither
+/// would be quiet for this long. It is kept short, because after a reboot, new pods may be waiting
+/// for the node's old addresses.
 const REBOOTED_FOR_MS: u64 = 10_000;
 /// How long a ready kubelet must report a different boot ID before the old boot counts as ended. A
 /// kubelet that has just started needs some seconds to report its boot ID.
 const OTHER_BOOT_FOR_MS: u64 = 60_000;
-/// How long a Node must be missing from Kubernetes before that counts as proof. No incomplete
-/// listing, stale cache or restart can explain such a long absence.
+/// How long a Node must be missing from Kubernetes before that counts as proof that its pods are
+/// gone. An incomplete listing, a stale cache or a restart cannot explain such a long absence.
 const NODE_GONE_FOR_MS: u64 = 30_000;
-/// How long a Node must be missing from Kubernetes before that alone counts as proof, even if its
-/// pod is still listed. By then Kubernetes has deleted the pods of a missing Node.
+/// How long a Node must be missing from Kubernetes before its pod counts as gone, even if the pod
+/// is still listed. Within this time, Kubernetes normally deletes the pods of a missing Node.
 pub(crate) const NODE_GONE_ALONE_MS: u64 = 100_000;
-/// How long a terminated pod must have been deleted before its address is released. This is longer
-/// than Kubernetes takes to notice an unresponsive kubelet (50 s), and longer than a kubelet takes
-/// to stop a force-deleted pod.
+/// How long Berth waits after a terminated pod was deleted before it releases the pod's address.
+/// Kubernetes takes 50 s to notice an unresponsive kubelet, and this delay is longer. It is also
+/// longer than a kubelet takes to stop a force-deleted pod.
 const POD_GONE_FOR_MS: u64 = 90_000;
 
 /// Decides whether the pods that hold addresses are gone, based on one state of the ledger.
@@ -61,12 +62,12 @@ pub struct Judge<'a> {
     rows: &'a dyn Rows,
     facts: &'a Facts,
     sessions: &'a Sessions,
-    /// The nodes, sorted by whether they can confirm that they drop a fenced pod's packets. This is
-    /// computed at most once, because it reads all nodes.
+    /// The nodes, grouped by whether they can be relied on to drop an old pod's packets during a
+    /// failover. This is computed at most once, because it requires reading all nodes.
     witnesses: OnceCell<witnesses::Witnesses<'a>>,
 }
 
-/// An allocation to be judged, with the caller's additional information about it.
+/// An allocation whose pod may be gone, together with what the caller knows about it.
 #[derive(Clone, Copy)]
 pub(crate) struct Case<'a> {
     pub row: &'a Allocation,
@@ -87,18 +88,21 @@ pub(crate) struct Case<'a> {
 pub(crate) enum Verdict {
     /// There is no evidence that the pod is gone.
     Stays,
-    /// The pod keeps the address, because this condition for fencing `overlay` is not met.
+    /// The pod keeps the address. Its vSwitch uses the fencing mode `overlay`, in which the other
+    /// nodes drop the pod's packets. However, a condition for that is not met, and the string says
+    /// which.
     Unmet(String),
-    /// There is proof that the pod is gone, but its node still shows signs of life. The proof
-    /// counts once the agent has blocked the sandbox, or has lost its session and its machine is
-    /// off.
+    /// There is proof that the pod is gone, but its node still shows signs of life, so the address
+    /// is not released yet. It is released once the agent has blocked the sandbox, or once the
+    /// agent has lost its session and its machine is off.
     Vetoed(Proof),
-    /// The node's agent should be asked to block the sandbox. The address is released only when the
-    /// agent confirms that, and not if its session merely ends.
+    /// The node's agent should be asked to block the sandbox's traffic. The address is released
+    /// only when the agent confirms the block. The mere end of the agent's session is not enough.
     Block(Proof),
     /// The other nodes should be asked to drop the pod's packets.
     Drop(Proof),
-    /// The waiting pod's ADD may have the cloud unassign the addresses from the old pod's ENI.
+    /// The address may be taken from the old pod by force. The ADD of the waiting pod may ask the
+    /// cloud to unassign the addresses from the old pod's ENI.
     Detach,
     /// The lease on the address has expired, so the old node has blocked it. The next allocation of
     /// the claim replaces the old one.
@@ -221,8 +225,8 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Returns true if the pod that holds the claim is being fenced, or if its node's agent or
-    /// kubelet has stopped reporting.
+    /// Returns true if the pod that holds the claim may be dead. That is the case if the pod is
+    /// being cut off from the network, or if its node's agent or kubelet has stopped reporting.
     pub(crate) fn is_in_doubt(&self, claim: &ClaimName) -> bool {
         let Some(ClaimState::Bound {
             node, generation, ..
@@ -237,8 +241,8 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Checks the proofs that the old pod is cut off from the network. These are valid even if the
-    /// pod is still running.
+    /// Looks for proof that the old pod is cut off from the network (fenced). With such a proof,
+    /// the address can move even if the pod is still running.
     fn by_fence(&self, case: Case<'_>) -> Verdict {
         let Case { row, node, .. } = case;
         let name = &node.name;
@@ -267,8 +271,9 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Returns the reason to ask the node's agent to block the pod, if there is one. This applies
-    /// if the agent is alive, but the kubelet is hung and cannot stop the pod.
+    /// Decides whether to ask the node's agent to block the pod's traffic, and if so returns the
+    /// reason. This is for a node whose agent is alive, but whose kubelet is hung and cannot stop
+    /// the pod.
     fn by_agent(&self, case: Case<'_>) -> Option<Proof> {
         let Case { row, node, .. } = case;
         let epoch = self.rows.session(node.id)?.epoch;
@@ -287,9 +292,12 @@ impl<'a> Judge<'a> {
         Some(Proof::at_once(reason, Some(version)))
     }
 
-    /// If the Node's status is `Unknown` and the pod is gone or past its grace period, returns the
-    /// version of the Kubernetes state that shows this. That state must be current, because an
-    /// older one also lacks pods that have just started.
+    /// Checks whether Kubernetes has given up on the pod: the Node's status is `Unknown`, and the
+    /// pod is gone or past its grace period. If so, returns the version of the Kubernetes state
+    /// that shows this.
+    ///
+    /// That state must be up to date. In an older state, a pod that has just started would look as
+    /// if it were gone.
     fn given_up_at(&self, case: Case<'_>) -> Option<FactsVersion> {
         let Case { row, node, .. } = case;
         if !has_uid(row)
@@ -304,9 +312,9 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Returns a proof if the Node is marked out of service, or if both the Node and the pod are
-    /// deleted. A deleted Node alone is not enough, because a node that was deleted by mistake
-    /// comes back with its pods.
+    /// Returns a proof that the pod is gone if its Node is marked out of service, or if both the
+    /// Node and the pod are deleted. A deleted Node alone is not enough. If it was deleted by
+    /// mistake, it comes back with its pods still running.
     fn by_node_object(&self, case: Case<'_>) -> Option<Proof> {
         let name = &case.node.name;
         let said = self
@@ -322,8 +330,8 @@ impl<'a> Judge<'a> {
         Some(Proof::at_once(reason, Some(version)))
     }
 
-    /// Checks the proofs that must hold for some time before they count. They are used when no pod
-    /// is waiting for the address.
+    /// Looks for a proof that the pod is gone, among those that must hold for some time before they
+    /// count. These proofs are used when no other pod is waiting for the address.
     fn by_time(&self, case: Case<'_>, has_veto: bool) -> Option<Proof> {
         let Case {
             row, node, kubelet, ..
@@ -378,9 +386,10 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Returns the text of the proof for the case that a ready kubelet reports a different boot ID
-    /// than the allocation. Returns `None` if that kubelet is on another machine, and the
-    /// allocation's own machine still makes CNI calls.
+    /// Handles a ready kubelet whose boot ID differs from the one recorded in the allocation. This
+    /// normally proves that the pod is gone, and the function returns a description of that proof.
+    /// It returns `None` if the kubelet is on another machine, and the pod's own machine still
+    /// makes CNI calls.
     fn by_other_boot(&self, case: Case<'_>) -> Option<String> {
         let Case { row, node, .. } = case;
         let name = &node.name;
@@ -396,9 +405,9 @@ impl<'a> Judge<'a> {
         is_silent.then(|| format!("another machine has become node {name}"))
     }
 
-    /// Returns true if the address may be unassigned from the old pod's ENI. Besides the pod being
-    /// gone from Kubernetes, the agent and the kubelet must both be unresponsive. A lagging report
-    /// would also lack a pod that has just started.
+    /// Returns true if the address may be unassigned from the old pod's ENI. The pod must be gone
+    /// from Kubernetes, but that is not enough, because a lagging report also lacks pods that have
+    /// just started. So the node's agent and kubelet must both be unresponsive too.
     fn can_detach(&self, case: Case<'_>) -> bool {
         case.node.pool.is_some()
             && has_uid(case.row)
@@ -422,9 +431,9 @@ impl<'a> Judge<'a> {
             Lookup::NoSource | Lookup::Missing(_) => return Pod::MayRun,
         };
         if fact.uid.is_empty() || fact.uid != pod.uid.as_str() {
-            // The reported pod has a different UID. That alone proves no replacement on the same
-            // node, because a kubelet's static pod has two UIDs. So require that the reported pod
-            // has its own sandbox, or is on another node.
+            // The reported pod has the same name but a different UID. That alone does not prove
+            // that our pod was replaced, because a kubelet's static pod has two UIDs. So also
+            // require that the reported pod has its own sandbox, or is on another node.
             let has_sandbox = case
                 .neighbours
                 .iter()
@@ -433,8 +442,8 @@ impl<'a> Judge<'a> {
                 return Pod::Ended(version);
             }
         } else if fact.no_address {
-            // The pod once had an address, so it does not use the host's network. Needing no
-            // address now means that it has terminated.
+            // The pod is reported as needing no address. It had one before, so it cannot be a
+            // host-network pod. It must therefore have terminated.
             return Pod::Ended(version);
         }
         if self.facts.is_past_grace_period(&fact) && fact.uid == pod.uid.as_str() {
@@ -474,8 +483,9 @@ impl<'a> Judge<'a> {
             && !self.sessions.is_locked_out(node.id)
     }
 
-    /// Returns true if the kubelet on the agent's machine no longer reports to Kubernetes. This
-    /// includes the case that a replacement machine or a new boot now uses the Node's name.
+    /// Returns true if the kubelet on the agent's machine no longer reports to Kubernetes. This is
+    /// also true if the Node now belongs to a replacement machine, or to a new boot of the same
+    /// machine.
     fn is_kubelet_silent(&self, node: &Node) -> bool {
         self.facts.is_unreachable(node.name.small().as_str())
             || self.has_other_kubelet(node)
@@ -491,8 +501,8 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Returns true if another machine's kubelet has taken over the same Node object. Its different
-    /// boot ID must not be mistaken for a reboot of this node.
+    /// Returns true if the kubelet of another machine has taken over this node's Node object. That
+    /// kubelet reports a different boot ID, which must not be mistaken for a reboot of this node.
     fn has_namesake(&self, node: &Node) -> bool {
         let Some(session) = self.rows.session(node.id) else {
             return false;

@@ -25,8 +25,9 @@ pub(crate) fn claim(row: &Allocation, name: ClaimName, policy: Policy) -> Comman
     })
 }
 
-/// Returns the command that creates the claim for an imported pod's IPAMClaim, if that is due. The
-/// virtual machine must run in this pod, and the IPAMClaim must not ask for other addresses.
+/// Handles an imported virtual machine pod that refers to an IPAMClaim. Returns the command that
+/// creates a claim for the pod's current addresses, or `None` if that is not possible now. The
+/// virtual machine must be running in this pod, and the IPAMClaim must not ask for other addresses.
 pub(crate) fn ipam_claim(
     row: &Allocation,
     view: &LedgerView,

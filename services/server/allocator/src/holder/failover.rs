@@ -1,5 +1,6 @@
 //! Explains to users why a static address is not moving, and whether it would fail over
-//! automatically if its node died. It uses the same checks as the actual verdict.
+//! automatically if its node died. The explanations use the same checks as the code that really
+//! moves addresses.
 
 use super::overlay::{USE_TAINT, use_lease};
 use super::witnesses::{Blocker, Cause};
@@ -21,9 +22,9 @@ struct Holder<'a> {
 }
 
 impl<'a> Judge<'a> {
-    /// Returns the reason why the claim's address does not move to a waiting pod right now, as a
-    /// sentence without a final period. Returns `None` if there is no such reason, or this server
-    /// is not the leader.
+    /// Returns the reason why the claim's address cannot move to a waiting pod right now, as a
+    /// sentence without a final period. Returns `None` if nothing prevents the move, or if this
+    /// server is not the leader.
     pub fn obstacle(&self, claim: &ClaimName) -> Option<String> {
         self.sessions.served_ms()?;
         let ClaimState::Bound { key, node, .. } = &self.rows.claim(claim)?.state else {
@@ -100,8 +101,9 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Returns the nodes that prevent fencing `overlay` from failing over other nodes' addresses,
-    /// each with an explanatory message.
+    /// Returns the nodes that prevent other nodes' static addresses from failing over, each with an
+    /// explanation. This concerns the fencing mode `overlay`, in which all other nodes must drop
+    /// the old pod's packets.
     pub fn failover_blockers(&self, ledger: &Ledger) -> Vec<(&'a NodeName, String)> {
         if ledger.is_recovering()
             || self.sessions.is_just_recovered()
@@ -144,8 +146,9 @@ impl<'a> Judge<'a> {
         found
     }
 
-    /// Returns true if the node blocks failover for a lasting reason. Returns false for the brief
-    /// conditions that an agent's restart, a change of leader or a machine's shutdown causes.
+    /// Returns true if the node blocks failover for a lasting reason. Returns false if the reason
+    /// is brief, such as an agent's restart, a change of leader, or a machine that is shutting
+    /// down.
     fn is_lasting(&self, blocker: &Blocker<'_>) -> bool {
         let node = blocker.node;
         let session = self
@@ -168,8 +171,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Returns the node of the pod that holds the claim, if fencing `overlay` applies to its
-    /// address.
+    /// Returns the node of the pod that holds the claim. Returns `None` unless the address can fail
+    /// over with the fencing mode `overlay`.
     fn covered_node(&self, claim: &Claim) -> Option<NodeId> {
         let vswitch = self
             .rows
@@ -190,8 +193,9 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Describes the event that would automatically prove the old pod to be cut off, or returns the
-    /// obstacle to that. A claim that no pod holds is evaluated as if it were on a healthy node.
+    /// Checks whether Berth could automatically prove that the claim's old pod is cut off from the
+    /// network. Returns a description of the event that would prove it, or else the obstacle. If no
+    /// pod holds the claim, a pod on a healthy node is assumed.
     fn check_fencing(&self, claim: &Claim, vswitch: &VSwitch) -> Result<&'static str, Obstacle> {
         let holder = self.holder(claim);
         match vswitch.fencing() {
@@ -257,8 +261,9 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Describes when a replacement pod would start waiting for the address, even though Kubernetes
-    /// still lists the old pod. Returns an obstacle if no such pod would come.
+    /// A failover starts only when a replacement pod waits for the address. This checks whether
+    /// such a pod would appear while Kubernetes still lists the old pod. Returns a description of
+    /// when it would appear, or an obstacle if it never would.
     fn check_successor(
         &self,
         claim: &Claim,

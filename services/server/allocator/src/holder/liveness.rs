@@ -1,6 +1,6 @@
-//! Detects whether the machine of an unresponsive node is still running. Such signs of life
-//! override Kubernetes, because a hung machine's Node is often deleted or tainted before the
-//! machine is switched off.
+//! Detects whether the machine of an unresponsive node is still running. If it is, Berth does not
+//! trust Kubernetes' report that the node is gone. A hung machine's Node is often deleted or
+//! tainted before the machine is switched off.
 
 use super::{Case, Judge};
 use crate::sessions::ProbeTarget;
@@ -49,8 +49,9 @@ impl<'a> Judge<'a> {
         self.may_be_on(node)
     }
 
-    /// Returns true if an unresponsive node may still run pods, and so must stay registered to be
-    /// probed. A node without pods may be removed, for example after `kubeadm reset`.
+    /// Returns true if an unresponsive node may still be running pods. Such a node must stay
+    /// registered, so that the other nodes keep probing it. A node without pods may be removed, for
+    /// example after `kubeadm reset`.
     pub fn may_have_live_pods(&self, ledger: &Ledger, node: &Node) -> bool {
         let has_pods = ledger.node_allocations(node.id).next().is_some();
         (has_pods || !node.fences.binds.is_empty()) && self.may_be_on(node)
@@ -75,8 +76,9 @@ impl<'a> Judge<'a> {
         address(node).is_some_and(|own| addresses.contains(&own)) && self.has_other_kubelet(node)
     }
 
-    /// Returns the nodes that are still running although one of their static addresses was taken
-    /// away without fencing. Each comes with a warning message.
+    /// Finds nodes that may still be using a static address that was taken from them. Their
+    /// machines are still running, and nothing has cut the old pod off from the network. Each node
+    /// comes with a warning message.
     pub fn former_holders(&self) -> Vec<(&'a NodeName, String)> {
         let mut found = Vec::new();
         for node in self.real_nodes() {

@@ -1,8 +1,9 @@
-//! Checks the conditions for fencing `overlay`, in which the other nodes drop an old pod's packets
-//! so that its address can move. Each error names a condition that is not met.
+//! Checks the conditions for the fencing mode `overlay`. In this mode, the other nodes drop an old
+//! pod's packets, so that its static address can move to a new pod. Each error names a condition
+//! that is not met.
 //!
-//! Only the other nodes' confirmations make the move safe. The remaining conditions keep a pod from
-//! being cut off before Kubernetes has given up on it.
+//! The move is safe only because the other nodes confirm that they drop the packets. The remaining
+//! conditions ensure that no pod is cut off before Kubernetes has given up on it.
 
 use super::witnesses::tunnel_address;
 use super::{Case, Judge, Obstacle, Pod, Proof, Verdict, has_uid};
@@ -85,8 +86,9 @@ impl Judge<'_> {
         Ok(Verdict::Gone(Proof::at_once(reason, Some(version))))
     }
 
-    /// Checks the conditions for fencing `overlay` that depend only on the cluster and the vSwitch,
-    /// and not on a particular pod.
+    /// Checks whether the cluster and the vSwitch allow the fencing mode `overlay`, in which other
+    /// nodes drop an old pod's packets. Conditions that depend on a particular pod are checked
+    /// elsewhere.
     pub(super) fn check_network(
         &self,
         cluster: &ClusterName,
@@ -101,9 +103,10 @@ impl Judge<'_> {
         check_vswitch(vswitch)
     }
 
-    /// Checks whether fencing `overlay` can cut off this allocation. Besides the vSwitch's
-    /// settings, this checks what the node itself reported, because a disconnected node keeps using
-    /// the last settings that it received.
+    /// Checks whether the other nodes can cut off this allocation's pod by dropping its packets
+    /// (the fencing mode `overlay`). The vSwitch's current settings are not enough to tell, because
+    /// a disconnected node keeps using the last settings that it received. So this also checks what
+    /// the node itself has reported.
     pub(super) fn check_address(
         &self,
         row: &Allocation,

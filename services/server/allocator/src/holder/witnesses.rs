@@ -1,5 +1,8 @@
-//! Classifies the nodes for fencing `overlay`. Each node either confirms that it drops a fenced
-//! pod's packets, is switched off, or blocks the failover of all other nodes.
+//! Classifies the nodes for the fencing mode `overlay`, in which they must all drop an old pod's
+//! packets before its address moves. Each node is in one of three groups:
+//! - It can confirm that it drops the packets.
+//! - It is switched off.
+//! - It may be running but cannot confirm, so it blocks the failover of all other nodes.
 
 use super::{Judge, Obstacle};
 use crate::sessions::FenceReport;
@@ -15,13 +18,13 @@ use std::sync::Arc;
 pub(super) struct Witnesses<'a> {
     pub confirming: Vec<Witness<'a>>,
     pub blockers: Vec<Blocker<'a>>,
-    /// The nodes that are unreachable, but may come back. They count towards the total of which a
-    /// majority must confirm.
+    /// The nodes that are unreachable, but may come back. A failover needs confirmations from a
+    /// majority of all nodes, and these nodes count towards that total.
     pub absent: Vec<&'a Node>,
 }
 
-/// A node whose agent is reporting to the leader. It must confirm that it drops a fenced pod's
-/// packets before the address can move.
+/// A node whose agent is reporting to the leader. Before a static address can fail over, this node
+/// must confirm that it drops the old pod's packets.
 pub(super) struct Witness<'a> {
     pub node: &'a Node,
     pub report: Arc<FenceReport>,
@@ -112,8 +115,9 @@ impl<'a> Judge<'a> {
 }
 
 impl<'a> Witnesses<'a> {
-    /// Checks that the other nodes can fence the node `holder`, now or after it dies. No other node
-    /// may block that, and a majority of all nodes must be able to confirm it.
+    /// Checks that the other nodes could cut off the pods of the node `holder` by dropping their
+    /// packets, now or after that node dies. No other node may block the failover, and a majority
+    /// of all nodes must be able to confirm the drop.
     pub fn check_without(&self, holder: NodeId) -> Result<(), Obstacle> {
         if let Some(blocker) = self.blockers.iter().find(|one| one.node.id != holder) {
             return Err(blocker.obstacle());
@@ -140,8 +144,8 @@ impl<'a> Witnesses<'a> {
         Err(Obstacle::new(cause, remedy))
     }
 
-    /// Returns the reason why the node may still be running, or `None` if every confirming node has
-    /// probed it without an answer.
+    /// Returns the reason why the node may still be running. Returns `None` if every node in
+    /// `confirming` has probed it and got no answer.
     fn sign_of_life(&self, node: &Node) -> Option<Cause<'a>> {
         self.confirming.iter().find_map(|witness| {
             match witness.report.probes.get(node.name.as_str()) {

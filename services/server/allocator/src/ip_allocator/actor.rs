@@ -74,8 +74,9 @@ impl IpAllocator {
         ledger.read_frozen(reply, move |ledger, _| VSwitchSnapshot::of(ledger, id));
     }
 
-    /// Starts a scan for addresses that other cloud resources use, if Berth has no ENI in this
-    /// vSwitch yet. Such a vSwitch may be full of them, so requests wait briefly for the result.
+    /// If Berth has no ENI in this vSwitch yet, starts a scan for addresses that other cloud
+    /// resources use. An unfamiliar vSwitch may be full of such addresses, so requests wait briefly
+    /// for the result.
     fn survey_if_unused(&mut self, now_ms: u64) {
         if self.term.makes_enis.get()
             && self.state.take_survey_turn(now_ms)
@@ -92,9 +93,8 @@ impl IpAllocator {
         }
     }
 
-    /// Runs `work` on the state, and then performs the effects that it produced. Beforehand, it
-    /// passes the addresses to avoid to the state. Afterwards, it publishes the number of free
-    /// addresses to the other actors.
+    /// Updates the state with the addresses that it should avoid, runs `work` on it, and performs
+    /// the resulting effects. It also publishes the number of free addresses to the other actors.
     fn work(
         &mut self,
         context: &mut Context<Self>,

@@ -29,8 +29,8 @@ pub struct CreateClaim {
 #[derive(Clone, Debug)]
 pub struct Changed(pub Vec<Dated>);
 
-/// Takes a warm (pre-allocated) address back from its node, because it was explicitly requested.
-/// The address is then kept from other requests until it is used or returned.
+/// Takes a warm (pre-allocated) address back from its node, because someone has requested exactly
+/// this address. The address is then reserved for that requester until it is used or returned.
 #[derive(Debug)]
 pub struct TakeBack {
     /// The vSwitch that the address belongs to.

@@ -29,8 +29,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The maximum number of rows that one `Expire` command processes. It equals the number of commands
-/// in a raft entry, so that applying it takes about as long as a full entry.
+/// The maximum number of ledger rows that one `Expire` command processes. A full raft entry has the
+/// same number of commands, so both take about equally long to apply.
 pub(crate) const EXPIRE_ROWS: u32 = 512;
 /// The minimum number of warm (pre-allocated) addresses that are reclaimed at once. An exhausted
 /// vSwitch will soon need addresses for further pods.
@@ -41,13 +41,14 @@ const RECLAIM_MAX: u32 = (ADDRESSES_MAX / 2) as u32;
 /// How many times the ledger may reject the addresses chosen for a claim before the caller gets the
 /// error.
 const REFUSED_MAX: u32 = 3;
-/// The pause after an attempt to free addresses that yielded none. It prevents a busy loop if the
-/// actor's view is out of date.
+/// The pause after an attempt to free addresses has freed none. It prevents a busy loop when the
+/// actor's copy of the ledger is out of date.
 const LOOK_AGAIN_AFTER_MS: u64 = 100;
 /// How long the vSwitch waits for addresses that a node is releasing in the cloud. Removing a whole
 /// ENI takes up to 17 s.
 const YIELD_MS: u64 = 30_000;
-/// How long a node that released no addresses is skipped, so that other nodes are asked instead.
+/// If a node is asked to release addresses but releases none, it is skipped for this long, so that
+/// other nodes are asked instead.
 const KEEPS_MS: u64 = 2_000;
 
 /// An action that [`IpAllocatorState`] needs its actor to perform.
@@ -107,8 +108,8 @@ pub struct IpAllocatorState {
     queue: VecDeque<Waiting>,
     /// The new claims that have been proposed to the ledger, by proposal number.
     claims: BTreeMap<u64, Claiming>,
-    /// The explicitly requested warm addresses that are being taken back from their nodes, by
-    /// proposal number.
+    /// The warm (pre-allocated) addresses that are being taken back from their nodes, because
+    /// someone requested exactly these addresses. The key is the proposal's number.
     taking_back: BTreeMap<u64, TakeBack>,
     number: u64,
     expiring: bool,
@@ -118,11 +119,11 @@ pub struct IpAllocatorState {
     asked: usize,
     /// The nodes that recently released no addresses, each with the time until which it is skipped.
     keeping: BTreeMap<NodeId, u64>,
-    /// The time before which no new attempt is made to free addresses, because the last one has
-    /// yielded none so far.
+    /// The time until which attempts to free addresses are paused, because the last attempt has not
+    /// freed any yet.
     rest_until_ms: u64,
-    /// The time until which no further node is asked to release addresses, while earlier ones are
-    /// still being unassigned in the cloud.
+    /// Some nodes may already be unassigning addresses in the cloud for this vSwitch. While they
+    /// do, no further node is asked to release addresses before this time.
     yielded_until_ms: u64,
 }
 
@@ -242,8 +243,7 @@ impl IpAllocatorState {
         self.propose(Command::Reclaim(reclaim), tag, out);
     }
 
-    /// Returns those addresses that are being taken back from nodes, and that these changes have
-    /// freed.
+    /// Returns the addresses in `taking_back` that these ledger changes have freed.
     fn taken_back(&self, changes: &[Dated]) -> Vec<IpAddr> {
         if self.taking_back.is_empty() {
             return Vec::new();
@@ -333,9 +333,9 @@ impl IpAllocatorState {
                     after: Some(row), ..
                 } => self.row = Arc::clone(row),
                 Change::Address { address, .. } => {
-                    // The ledger now has a new state for the address, which ends its reservation.
-                    // Also remove nodes without reservations, or every change would have to visit
-                    // every node.
+                    // The ledger now has a new state for the address, so the reservation is no
+                    // longer needed. Also drop the entries of nodes that have no reservations left.
+                    // Otherwise this loop would visit every node on every change.
                     self.promised.retain(|_, promised| {
                         promised.remove(address);
                         !promised.is_empty()
@@ -396,8 +396,9 @@ impl IpAllocatorState {
         is_ready
     }
 
-    /// Handles a pool node's answer to a request to release warm (pre-allocated) addresses. `some`
-    /// is true if it is releasing any. They must be unassigned in the cloud, which takes a while.
+    /// Handles the answer of a node with ENIs that was asked to release warm (pre-allocated)
+    /// addresses. `some` is true if the node is releasing any. They must first be unassigned in the
+    /// cloud, which takes a while.
     pub(crate) fn on_taken(
         &mut self,
         node: NodeId,
@@ -408,8 +409,9 @@ impl IpAllocatorState {
         self.reclaimed();
         if some {
             self.yielded_until_ms = now_ms + YIELD_MS;
-            // Pause briefly. The release becomes visible only once the node's cloud jobs have
-            // started, and until then more addresses would be reclaimed than needed.
+            // Pause briefly. The released addresses become visible here only once the node's cloud
+            // jobs have started. Without the pause, we would meanwhile reclaim more addresses than
+            // we need.
             self.rest_until_ms = now_ms + LOOK_AGAIN_AFTER_MS;
         } else {
             self.keeping.insert(node, now_ms + KEEPS_MS);
@@ -479,9 +481,9 @@ impl IpAllocatorState {
             return;
         };
         let taken = match &committed {
-            // Keep the reservation if the claim was created, because the resulting ledger change
-            // ends it. Also keep it if the outcome is unknown, because the leader's term is then
-            // over anyway.
+            // Do not give the addresses back in these two cases. If the claim was created, the
+            // resulting ledger change ends their reservation. If the outcome is unknown, this
+            // server is no longer the leader, so the reservation ends anyway.
             Ok(Answer { result: Ok(_), .. }) => return claiming.reply.answer(committed),
             Err(failure) if !failure.is_certain() => return claiming.reply.answer(committed),
             Ok(Answer {

@@ -1,9 +1,9 @@
-//! Defers the use of "stale peers": free addresses that some node's NetworkPolicy rules still
-//! associate with their previous pod. They are handed out last, because a new pod would inherit
-//! that pod's access.
+//! Avoids handing out "stale peers". These are free addresses that the NetworkPolicy rules on some
+//! node still treat as belonging to their previous pod. A new pod would inherit that pod's access,
+//! so they are handed out last.
 //!
-//! When such an address comes up in the pool, it is reserved and set aside here. It is therefore
-//! skipped only once, however many ADDs follow.
+//! When the pool offers such an address, it is reserved and set aside here. It therefore has to be
+//! skipped only once, no matter how many ADDs follow.
 
 use super::Waiting;
 use berth_domain::address::{AddressRange, Family};
@@ -47,8 +47,9 @@ impl Deferred {
         }
     }
 
-    /// Applies a ledger change to the pool, and stops deferring the changed address. A pod may have
-    /// requested a deferred address explicitly.
+    /// Applies a ledger change to the pool. If the change affects an address that was set aside,
+    /// that address is forgotten. This happens, for example, when a pod requests the address
+    /// explicitly.
     pub fn observe(&mut self, pool: &mut VSwitchPool, change: &Change) {
         pool.observe(change);
         if let Change::Address { address, .. } = change {
@@ -101,8 +102,8 @@ impl Deferred {
         (0..waiting.count).map_while(|_| take(pool)).collect()
     }
 
-    /// Takes address sets for a request, and falls back to deferred addresses for each IP family
-    /// that has no others.
+    /// Takes address sets for a request. If an IP family has no other free addresses, this uses the
+    /// addresses that were set aside because NetworkPolicy rules still refer to them.
     pub(crate) fn take_any(
         &mut self,
         pool: &mut VSwitchPool,
