@@ -1,9 +1,11 @@
-//! A copy-on-write array that is stored in shared segments. A clone shares all segments. Changing
-//! an element in a shared segment copies only that element, into an overlay. Once the clones are
-//! dropped, the overlays are gradually merged back.
+//! A copy-on-write array that is stored in segments. A clone shares all segments with the original.
+//!
+//! Changing an element of a shared segment does not copy the segment. Only that element is copied,
+//! into a small map called an overlay. Once the clones are dropped, the overlays are gradually
+//! merged back.
 //!
 //! This keeps snapshots from pausing writers. With a million rows, a clone only increments a few
-//! thousand reference counts, and a later write copies no more than it would have read.
+//! thousand reference counts. A later write copies only the element that it changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,16 +23,17 @@ pub(crate) struct Layered<T, const SEGMENT: usize = SEGMENT_DEFAULT> {
 #[derive(Clone, Debug)]
 struct Segment<T> {
     base: Arc<Vec<T>>,
-    /// The overlays, newest last. Each maps an index within the segment to a changed or appended
-    /// element. Only an overlay that is not shared is written to.
+    /// The overlays that hold changes made while `base` was shared, newest last. Each maps an index
+    /// within the segment to a changed or appended element. Writes go only to an overlay that is
+    /// not shared.
     over: Vec<Arc<BTreeMap<usize, Box<T>>>>,
 }
 
-/// The maximum number of overlays in a segment before they are merged into one, because every read
-/// may have to search all of them.
+/// The maximum number of overlays in a segment. Beyond that, they are merged into one, because
+/// every read may have to search all of them.
 const LAYERS_MAX: usize = 3;
-/// How many additional overlay elements each write merges back into the base. This empties the
-/// overlays over time without making any write slow.
+/// Each write also merges this many other elements from the overlays back into the segment. This
+/// empties the overlays over time, without making any single write slow.
 const SUNK_AT_ONCE: usize = 1;
 
 // === impl Layered ===
@@ -106,8 +109,8 @@ impl<T: Clone> Segment<T> {
         over.map_or_else(|| self.base.get(place), |element| Some(element))
     }
 
-    /// Returns the overlay to write to, and creates it if the newest one is shared or missing. The
-    /// result is always `Some`.
+    /// Returns the overlay to write to. A new one is created if there is none, or if the newest is
+    /// shared with a clone. The result is always `Some`.
     fn top(&mut self) -> Option<&mut BTreeMap<usize, Box<T>>> {
         if self
             .over
@@ -141,8 +144,8 @@ impl<T: Clone> Segment<T> {
         {
             return false;
         }
-        // An element beyond the end of the base stays in the overlays for now, and a newer overlay
-        // may still override it.
+        // If `place` is beyond the end of the base, its element stays in the overlays for now. Even
+        // if the loop below appends it to the base, a newer overlay may hold a more recent value.
         let in_base = place < base.len();
         if in_base {
             let layers = self.over.iter_mut().filter_map(Arc::get_mut);

@@ -69,11 +69,12 @@ pub(crate) struct Entry {
 pub(crate) struct Nodes {
     rows: Slab<Arc<Entry>>,
     by_id: Sorted<NodeId, u32>,
-    /// The same mapping as `by_id`, for faster lookups, because one ADD looks its node up eight
-    /// times. It must never be iterated, because it has no defined order.
+    /// The same mapping as `by_id`, as a hash map. It speeds up ADDs, each of which looks up its
+    /// node eight times. Never iterate over it, because it has no defined order.
     slots: Arc<HashMap<NodeId, u32, FixedState>>,
     by_name: Arc<BTreeMap<NodeName, NodeId>>,
-    /// The nodes that an older release registered with capital letters, by their lower-case name.
+    /// Maps lower-case names to the nodes whose stored names contain capital letters. Only older
+    /// releases registered such names.
     by_small_name: Arc<BTreeMap<NodeName, NodeId>>,
     by_identity: Arc<BTreeMap<NodeIdentity, NodeId>>,
     /// The addresses on detached ENIs, which belong to no node.

@@ -15,7 +15,7 @@ pub struct Position {
     /// The time of installation in ms since 1970, or 0 if that was before cluster version 8.
     pub founded_wall_ms: u64,
     /// The time at which an administrator last restored or reinstated this cluster, or 0 if never.
-    /// The cluster then replaced all others with the same original ID.
+    /// At that time, this cluster replaced all other clusters with the same original ID.
     pub restored_wall_ms: u64,
     /// The revision at which the last recovery began, or 0 if there was none.
     pub recovered: Revision,
@@ -28,8 +28,9 @@ pub struct Position {
 }
 
 impl Position {
-    /// Returns the time at which this cluster was last installed, restored or reinstated. A cluster
-    /// that is restored from its data later supersedes it.
+    /// Returns the time at which this cluster was last installed, restored or reinstated. Of two
+    /// clusters that come from the same installation, the one with the later time replaces the
+    /// other.
     pub fn incarnation_ms(&self) -> u64 {
         self.founded_wall_ms.max(self.restored_wall_ms)
     }

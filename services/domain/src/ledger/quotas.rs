@@ -6,8 +6,8 @@ use crate::row::{Allocation, Quota};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Maps a namespace to its quota and its number of dynamic allocations. Namespaces without a quota
-/// are not counted, so they add no cost.
+/// Maps a namespace to its quota and its number of dynamic allocations. Allocations in namespaces
+/// without a quota are not counted, so those namespaces cause no overhead.
 pub(super) type Quotas = Arc<BTreeMap<(ClusterName, Namespace), (Arc<Quota>, u32)>>;
 
 /// A namespace's quota, and how much of it is used.

@@ -220,14 +220,15 @@ impl Ledger {
         self.recoveries.at(address)
     }
 
-    /// Returns true if a stray (a reported sandbox that does not fit the restored ledger) uses the
-    /// address. No new pod gets such an address.
+    /// Returns true if the address is used by a sandbox that a node reported after a restore, and
+    /// that does not fit the ledger. No new pod gets such an address.
     pub fn is_contested(&self, address: IpAddr) -> bool {
         self.recoveries.is_contested(address)
     }
 
-    /// Iterates over the claims whose TTL is running, as (expiry time, claim), earliest first. It
-    /// is empty during a recovery, because a running pod may still use such a claim.
+    /// Iterates over the claims whose TTL is running, as (expiry time, claim), earliest first.
+    /// During a recovery it returns nothing, because a pod that has not been reported yet may be
+    /// using such a claim.
     pub(crate) fn claims_due(&self) -> impl Iterator<Item = (u64, ClaimId)> {
         let fires = !self.is_recovering();
         self.claims.due().take_while(move |_| fires)
@@ -491,9 +492,10 @@ impl Ledger {
             .min()
     }
 
-    /// Returns the vSwitch's addresses for which an unknown host on a link answered, each with that
-    /// host's MAC address, in order of expiry. This scans the queue of all addresses that are
-    /// waiting to become free.
+    /// Returns the vSwitch's addresses that are withheld because an unknown host answered a probe
+    /// for them. Each comes with that host's MAC address, and they are in order of expiry.
+    ///
+    /// This scans the whole queue of addresses that are waiting to become free.
     pub fn strangers(
         &self,
         vswitch: VSwitchId,

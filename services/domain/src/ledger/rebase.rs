@@ -1,6 +1,8 @@
-//! Continues a backup's history after a restore that also applied a newer copy of the claims and
-//! settings. It writes the difference as events, so that replaying the history still reproduces the
-//! ledger.
+//! Keeps the history replayable after a restore that combined two sources: a backup, and the
+//! operator's newer copy of the claims and settings.
+//!
+//! The backup's history does not lead to the combined state. So this module appends events for the
+//! difference.
 
 use super::{Ledger, Record};
 use crate::event::{EventGroup, chained};
@@ -15,8 +17,8 @@ use std::sync::Arc;
 const CHANGES_PER_GROUP: usize = 64;
 
 impl Ledger {
-    /// Makes this ledger's history continue that of `older`, and returns the event groups that lead
-    /// from `older` to this state. `recovery` is this ledger's last event group.
+    /// Connects this ledger to the history of `older`. Returns the event groups that lead from the
+    /// state of `older` to this ledger's state. `recovery` is this ledger's last event group.
     pub fn rebase(&mut self, older: &Self, recovery: &EventGroup) -> Vec<EventGroup> {
         if let Some(row) = self.recoveries.last.as_mut().map(Arc::make_mut) {
             row.copied = Some(row.follows);

@@ -24,9 +24,9 @@ use std::sync::Arc;
 /// are refused.
 pub const STATE_VERSION: u32 = 6;
 
-/// Returns the snapshot format version to write at this cluster version. Every member can read that
-/// format, so the previous release can still use the data directory until the cluster version is
-/// raised.
+/// Returns the snapshot format version to write at this cluster version. It is a format that every
+/// member can read. So until the cluster version is raised, the previous release can still use the
+/// data directory.
 pub fn state_version(version: ClusterVersion) -> u32 {
     match version {
         BASE => 1,
@@ -65,8 +65,9 @@ stored! {
         /// The records, in the order of [`Records`], so that each row comes after the rows that are
         /// needed to load it.
         pub records: Vec<Record> = 1,
-        /// The Kubernetes clusters whose state a new leader must wait to receive from the operator.
-        /// This is not ledger data, and is stored alone in the last chunk.
+        /// The Kubernetes clusters for which an operator reports state. A new leader must wait for
+        /// those reports. This list is not part of the ledger, and is stored by itself in the last
+        /// chunk.
         pub clusters_with_facts: Vec<ClusterName> = 2,
     }
 }
@@ -82,8 +83,8 @@ pub struct Records {
     slots: std::vec::IntoIter<u32>,
     part: Part,
     is_compact: bool,
-    /// The addresses that need no record, because a [`Record::Bound`] covers them. The list is
-    /// sorted after the last allocation.
+    /// The addresses that need no record of their own, because a [`Record::Bound`] covers them. The
+    /// list gets sorted once all allocations have been returned.
     implied: Vec<u128>,
 }
 

@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 type Place = (Arc<AttachmentKey>, NodeId);
 
-/// The most recent recovery, and the reported sandboxes that do not fit the ledger. They are few
-/// and rarely change, so they use plain maps that are copied in full if a snapshot shares them.
+/// The most recent recovery, and the reported sandboxes that do not fit the ledger. Such sandboxes
+/// are few and rarely change, so they are stored in plain maps. A write copies a whole map if a
+/// snapshot shares it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Recoveries {
     pub(crate) last: Option<Arc<Recovery>>,

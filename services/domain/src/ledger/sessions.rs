@@ -11,15 +11,17 @@ pub(crate) type Sessions = Sorted<NodeId, Arc<Session>>;
 // === impl Ledger ===
 
 impl Ledger {
-    /// Returns the node's most recent session, even if it has expired or predates a recovery. Such
-    /// a session still shows which boots have ended.
+    /// Returns the node's most recent session, even if it has expired or is from before a recovery.
+    /// Such a session is still useful, because it lists the node's previous boot IDs.
     pub fn last_session(&self, node: NodeId) -> Option<&Arc<Session>> {
         self.sessions.get(&node)
     }
 
-    /// Returns the node's most recent session, open or expired, unless it predates the last
-    /// recovery. A restored session cannot be trusted, because it may have expired after the
-    /// backup, and its addresses may have moved.
+    /// Returns the node's most recent session, whether it is open or expired. Returns `None` if the
+    /// session is from before the last recovery.
+    ///
+    /// A restored session cannot be trusted. It may have expired after the backup, and the node's
+    /// static addresses may then have moved.
     pub fn session(&self, node: NodeId) -> Option<&Arc<Session>> {
         let began = self.recovery().map(|recovery| recovery.began);
         let row = self.last_session(node)?;
@@ -39,9 +41,12 @@ impl Ledger {
         self.sessions.from(node).map(|(_, row)| row)
     }
 
-    /// Returns true if the agent's fences may be out of date. That happens if a vSwitch's `lease`
-    /// setting has changed since the agent's last confirmation, or if a running pod's address has
-    /// become static.
+    /// Returns true if the agent may have an outdated list of the static addresses that it must
+    /// block when its session expires.
+    ///
+    /// That happens if one of these has changed since the agent's last confirmation:
+    /// - a vSwitch's `lease` setting, or
+    /// - a running pod's address, which has become static.
     pub fn is_told_otherwise(&self, session: &Session) -> bool {
         let told = session.told();
         let later = |vswitch: &Arc<VSwitch>| vswitch.lease.since > told;

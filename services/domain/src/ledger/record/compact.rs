@@ -1,5 +1,5 @@
-//! Compact snapshots, which omit the records of assigned addresses. Those only repeat their
-//! allocations, and would be half of all records.
+//! Compact snapshots, which have no separate records for addresses that are assigned to pods. Such
+//! records only repeat what the allocations say, and they would make up half of all records.
 
 use super::Records;
 use crate::address::number;

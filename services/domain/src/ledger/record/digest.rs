@@ -22,8 +22,9 @@ impl Ledger {
     }
 }
 
-/// Writes the bytes to hash for one record. The header gets no variant number. Tombstones and
-/// request results get their key first, because their own hash leaves it out.
+/// Writes the bytes to hash for one record. The header is written without a variant number. For
+/// tombstones and request results, the key is written first, because the row's own hash does not
+/// include it.
 fn hash(record: &Record, to: &mut Writer<'_>) {
     match record {
         Record::Header(header) => to.put(header),

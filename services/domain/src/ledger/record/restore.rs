@@ -1,5 +1,5 @@
-//! Loads a ledger from snapshot records. It accepts every state that a ledger can write, even one
-//! that violates an invariant.
+//! Loads a ledger from snapshot records. The loader accepts any snapshot that a ledger could have
+//! written, even if its state violates an invariant.
 
 use super::{Record, SnapshotHeader, UPGRADES, Upgrade, upgrade, vswitch};
 use crate::address::{address, number};
@@ -92,8 +92,9 @@ impl Ledger {
         Ok(())
     }
 
-    /// Rejects records that no ledger can hold, such as an address without its vSwitch or
-    /// allocation. Other dangling references are loaded, and invariant A20 reports them.
+    /// Rejects records that cannot be stored in a ledger at all, such as an address without its
+    /// vSwitch or allocation. Records with other dangling references are loaded, and invariant A20
+    /// reports them.
     fn check_storable(&self, record: &Record) -> Result<(), Error> {
         let contains = |id, at| {
             self.vswitch(id)

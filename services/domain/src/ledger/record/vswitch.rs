@@ -1,6 +1,6 @@
-//! Splits a vSwitch with many reservations into several records, so that each fits into a snapshot
-//! chunk. This applies from cluster version 6 on. Each further record adds reservations, excluded
-//! ranges or networks to the first.
+//! Splits a vSwitch with many reservations into several snapshot records, so that each record fits
+//! into a chunk. The first record has the vSwitch's settings. The others add more reservations,
+//! excluded ranges or networks to it. This applies from cluster version 6 on.
 
 use super::Record;
 use crate::ledger::Ledger;
