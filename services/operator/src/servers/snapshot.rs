@@ -26,8 +26,9 @@ const GRACE: Duration = Duration::from_secs(30);
 /// If a server stays unscheduled for this long although there are free nodes, those nodes are no
 /// longer considered available for servers. They may be full, or in the wrong zone.
 const SCHEDULED_WITHIN: Duration = Duration::from_secs(60);
-/// When all nodes are drained, the operator waits this long for new nodes before it lets the last
-/// servers go. The ledger's history would be lost with the last server.
+/// When all nodes are being drained, the operator waits this long for new nodes before it starts to
+/// remove voters. It is better to move the servers to new nodes, because the ledger's history would
+/// be lost with the last server.
 const NEW_NODES_WITHIN: Duration = Duration::from_secs(120);
 /// How long a free node may take to become ready. After that it is considered broken, and no longer
 /// counts as available for a server.
