@@ -74,36 +74,38 @@ pub struct Arguments {
 /// The subcommands of `berth-loadtest`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a scenario, on subnets and simulated nodes that it creates
+    /// Run a load scenario. The run creates its own subnets and simulated nodes
     Run(RunArguments),
-    /// Find the highest churn that meets a scenario's thresholds, and what limits it
+    /// Find the highest rate of pod churn that still meets a scenario's thresholds, and show what
+    /// limits it
     Search(SearchArguments),
     /// Run a scenario as real pods, with any network plugin, and measure the time until each has
     /// its address
     Kubernetes(KubernetesArguments),
     /// Make an HTML report from a run's JSON, or compare two runs and fail on a regression
     Report(ReportArguments),
-    /// List the built-in scenarios, or print one as a start for your own
+    /// List the built-in scenarios, or print one as a starting point for your own
     Scenarios {
         /// The scenario to print
         #[arg(ignore_case = true, value_parser = BUILT_IN.map(|(name, _)| name))]
         name: Option<String>,
     },
-    /// Remove the subnets, nodes and claims that ended runs have left, as after a crash
+    /// Remove the subnets, nodes and claims that earlier runs have left behind, for example after a
+    /// crash
     Clean(CleanArguments),
-    /// Allocate many addresses as fast as possible; they stay allocated unless others use the
-    /// cluster
+    /// Allocate many addresses as fast as possible. They stay allocated afterwards, unless the
+    /// cluster also has other users
     Fill(FillArguments),
     /// Measure queries against a long history, and their effect on concurrent ADDs
     History(HistoryArguments),
-    /// Change the leader under light load, by a transfer or by killing it, and measure how long
-    /// clients wait
+    /// Change the leading server under light load, and measure how long clients wait. Either
+    /// transfers the leadership or kills the leader
     HandOver(HandOverArguments),
-    /// Simulate many nodes failing at once, measure how long their static addresses take to move to
-    /// other nodes, and check that clients, ledger and history agree
+    /// Simulate many nodes failing at once, and measure how long their static addresses take to
+    /// move to other nodes. Also checks that the clients, the ledger and its history agree
     Storm(StormArguments),
-    /// Simulate many nodes watching a new cluster, and measure how long a change takes to reach all
-    /// of them, or the ADD rate
+    /// Simulate many nodes that watch a new cluster for network changes. Measures how long a change
+    /// takes to reach all nodes, or the rate of ADDs
     Network(NetworkArguments),
     /// Measure the run time of CNI plugin processes as the number of addresses in use grows
     Plugins(PluginsArguments),

@@ -1,6 +1,8 @@
-//! The load tester's own record of which sandbox holds which address. An address is definitely held
-//! from the answer to its ADD until its DEL is sent. If two sandboxes hold the same address in that
-//! sense at the same time, Berth has assigned it twice.
+//! The load tester's own record of which pod sandbox holds which address.
+//!
+//! A sandbox definitely holds an address from the moment its ADD is answered until its DEL is sent.
+//! If these periods overlap for two sandboxes with the same address, Berth has assigned the address
+//! twice.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -46,8 +48,9 @@ const FAULTS_KEPT: usize = 20;
 // === impl Book ===
 
 impl Book {
-    /// Creates a record for a run that sends no DELs. Any sandbox that is not recorded then counts
-    /// as having an unknown outcome, so failed ADDs do not have to be stored.
+    /// Creates a record for a run that sends no DELs. In such a run, a sandbox can be missing from
+    /// the record only if its ADD did not succeed. So all missing sandboxes count as having an
+    /// unknown outcome, and failed ADDs do not have to be stored.
     pub fn without_releases() -> Self {
         Self {
             doubts_all_others: true,

@@ -27,8 +27,9 @@ use arguments::{KubernetesArguments, OutputArguments, RunArguments, StormArgumen
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // Handle the hidden helper commands first, before anything allocates memory. One of them
-    // measures the memory use of a child process, which would include this process's own.
+    // Handle the hidden helper commands first, before this process allocates much memory. One of
+    // them measures the memory use of a child process, and that figure would include the memory of
+    // this process.
     let mut words = std::env::args_os().skip(1).peekable();
     if words.next_if(|word| word == resident::VERB).is_some() {
         return match resident::weigh_and_print(words) {

@@ -16,8 +16,8 @@ pub struct CleanArguments {
     /// Only show what would be removed
     #[arg(long)]
     pub dry_run: bool,
-    /// Remove the namespaces that `berth-loadtest kubernetes` has left, instead; needs no Berth
-    /// server
+    /// Remove the namespaces that `berth-loadtest kubernetes` has left behind, instead of subnets,
+    /// nodes and claims; needs no Berth server
     #[arg(long, help_heading = "Kubernetes")]
     pub kubernetes: bool,
     #[command(flatten)]

@@ -1,5 +1,5 @@
-//! Defines the options that select the servers to test, which match those of `berthctl`, or that
-//! start local servers.
+//! Defines the options that either select the servers to test, or start local ones. The options for
+//! selecting servers are the same as those of `berthctl`.
 
 use std::path::PathBuf;
 
@@ -14,8 +14,8 @@ const HEADING: &str = "Servers";
 
 #[derive(Debug, Args)]
 struct Flags {
-    /// Start servers for this run on this machine, 3 by default, with their data in $TMPDIR. They
-    /// are removed afterwards
+    /// Start this many servers on this machine for the run, 3 by default. Their data is stored in
+    /// $TMPDIR, and removed afterwards
     #[arg(long, help_heading = HEADING, value_name = "SERVERS", num_args = 0..=1, default_missing_value = "3", value_parser = value_parser!(u8).range(1..=5))]
     local: Option<u8>,
     /// The servers' client URLs; the leader is found automatically
@@ -34,14 +34,16 @@ struct Flags {
     /// The client certificate's private key
     #[arg(long, help_heading = HEADING, env = "BERTH_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
-    /// On a cluster that others use, carry out the plan without asking
+    /// Do not ask for confirmation before running on a cluster that has other users
     #[arg(short, long, help_heading = HEADING)]
     yes: bool,
 }
 
-/// The options that select the servers. The clap traits are implemented by hand to keep the
-/// `ArgMatches`, because a value's precedence over a berthctl context depends on where the value
-/// came from.
+/// The options that select the servers.
+///
+/// Whether a value overrides a berthctl context depends on where it came from, such as a flag or an
+/// environment variable. Only the `ArgMatches` has that information, so the clap traits are
+/// implemented by hand to keep it.
 #[derive(Debug)]
 pub struct ClusterArguments {
     flags: Flags,
@@ -50,7 +52,8 @@ pub struct ClusterArguments {
 
 impl ClusterArguments {
     /// Returns the cluster to test, starting local servers if `--local` is given. It also installs
-    /// signal handlers, so that from now on a signal ends [`Cluster::run`] instead of the process.
+    /// signal handlers. From then on, a signal makes [`Cluster::run`] return instead of killing the
+    /// process.
     pub fn open(&self) -> Result<Cluster, Error> {
         let cluster = match self.flags.local {
             Some(count) => Cluster::local(count)?,

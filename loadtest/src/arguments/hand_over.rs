@@ -13,8 +13,8 @@ use super::ClusterArguments;
 pub struct HandOverArguments {
     #[command(flatten)]
     pub cluster: ClusterArguments,
-    /// Kill the leader with SIGKILL instead of transferring leadership; repeat it for every server
-    /// that may become leader. Killed servers are not restarted
+    /// Kill the leader with SIGKILL instead of transferring leadership. Give this flag once for
+    /// each server that may become leader. Killed servers are not restarted
     #[arg(long, value_name = "URL=PROCESS_ID", value_parser = victim, conflicts_with = "local")]
     kill: Vec<(String, i32)>,
     /// Number of leader changes

@@ -10,7 +10,8 @@ use super::ClusterArguments;
 pub struct HistoryArguments {
     #[command(flatten)]
     pub cluster: ClusterArguments,
-    /// Number of events that berth-long-history wrote to the history
+    /// Number of events in the cluster's history, as written beforehand by the tool
+    /// berth-long-history
     #[arg(long, value_parser = clap::value_parser!(u64).range(10_000..=10_000_000))]
     pub events: u64,
     /// Number of rounds of ADDs; the median is reported
@@ -19,7 +20,8 @@ pub struct HistoryArguments {
     /// ADDs per second in these rounds
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: u32,
-    /// Also measure `enrich` of this program, on a log in $TMPDIR with a line for every ten events
+    /// Path of a berthctl binary; also measure its `enrich` command. The test writes a log to
+    /// $TMPDIR for this, with one line for every ten events
     #[arg(long, value_name = "PROGRAM")]
     pub berthctl: Option<PathBuf>,
     /// Write the report to this file as JSON; - is the standard output

@@ -27,16 +27,17 @@ pub struct KubernetesArguments {
     pub output: OutputArguments,
     #[command(flatten)]
     cluster: KubeconfigArguments,
-    /// The pods' image; its command must keep running as any user [default: the nodes' pause image]
+    /// Container image for the pods. Its command must keep running, and must work as any user
+    /// [default: the nodes' pause image]
     #[arg(long, help_heading = HEADING)]
     image: Option<String>,
     /// Use only nodes with these labels, as in pool=test,zone!=a
     #[arg(long, help_heading = HEADING, value_name = "SELECTOR")]
     node_selector: Option<String>,
-    /// A pod counts as failed if it takes longer to get its address, or to go
+    /// Count a pod as failed if it takes longer than this to get its address, or to be deleted
     #[arg(long, help_heading = HEADING, value_name = "DURATION", default_value = "60s", value_parser = humantime::parse_duration)]
     pod_timeout: Duration,
-    /// Carry out the plan without asking
+    /// Do not ask for confirmation before creating the pods
     #[arg(short, long, help_heading = HEADING)]
     yes: bool,
 }

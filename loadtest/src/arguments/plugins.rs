@@ -26,8 +26,8 @@ pub struct PluginsArguments {
     /// Directory for host-local's files during the test
     #[arg(long, value_name = "DIRECTORY", default_value = ".")]
     data: PathBuf,
-    /// Numbers of addresses in use at which to measure, ascending; with "full", the last ADD takes
-    /// the last free address
+    /// Measure with this many addresses already in use. List the numbers in ascending order. "full"
+    /// means that the last ADD takes the last free address
     #[arg(
         long,
         value_delimiter = ',',
@@ -41,7 +41,7 @@ pub struct PluginsArguments {
     /// Number of ADDs per round, each with a DEL
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=5_000))]
     calls: u32,
-    /// Time limit of a round in seconds; its first five ADDs always run
+    /// Time limit of a round, in seconds. The first five ADDs of a round run even if they exceed it
     #[arg(long, default_value_t = 3)]
     seconds: u32,
     /// Write the full report to this file as JSON; - is the standard output

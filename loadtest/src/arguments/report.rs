@@ -12,14 +12,14 @@ pub struct ReportArguments {
     /// A file that `run`, `search` or `kubernetes` wrote with --json
     #[arg(value_name = "RUN.json")]
     first: PathBuf,
-    /// A later run, to show beside the first
+    /// The JSON file of a later run, to compare with the first
     #[arg(value_name = "OTHER.json")]
     second: Option<PathBuf>,
-    /// Write the page to this file
+    /// Write the HTML report to this file
     #[arg(long, value_name = "FILE", value_parser = html_file, required_unless_present = "max_regression")]
     html: Option<PathBuf>,
-    /// Exit with 1 if the later run failed, or is worse by more than this: 20%, or add_p99_ms=50%;
-    /// may be repeated
+    /// Exit with status 1 if the later run failed, or is worse than the first by more than this.
+    /// Use 20% for all figures, or add_p99_ms=50% for one; may be repeated
     #[arg(long, value_name = "[FIGURE=]PERCENT", requires = "second")]
     max_regression: Vec<Tolerance>,
 }
@@ -29,7 +29,7 @@ pub struct OutputArguments {
     /// Write the full report to this file as JSON; - is the standard output
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
-    /// Write the report to this file as a self-contained page with charts
+    /// Write the report to this file as a self-contained HTML page with charts
     #[arg(long, value_name = "FILE", value_parser = html_file)]
     html: Option<PathBuf>,
 }

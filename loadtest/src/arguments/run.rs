@@ -11,8 +11,8 @@ pub struct RunArguments {
     scenario: ScenarioArguments,
     #[command(flatten)]
     pub cluster: ClusterArguments,
-    /// Test etcd at the endpoints instead of Berth, with a create-if-absent transaction of the same
-    /// size in place of each ADD
+    /// Test an etcd cluster at the endpoints instead of Berth. Each ADD is replaced by a
+    /// create-if-absent transaction of the same size
     #[arg(long, conflicts_with_all = ["local", "context"])]
     etcd: bool,
     /// Report this process's CPU time and memory; may be repeated

@@ -8,38 +8,40 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 pub struct ScenarioArguments {
-    /// A TOML file, or a name that `berth-loadtest scenarios` lists [default: mixed; allocate for
-    /// `run` on existing servers]
+    /// The scenario: a TOML file, or a name that `berth-loadtest scenarios` lists [default: mixed;
+    /// allocate for `run` on existing servers]
     #[arg(long, value_name = "NAME|FILE")]
     scenario: Option<String>,
-    /// Play the pods of a history instead, as `berthctl history --all` exports it
+    /// Replay the pods of a real cluster instead of a scenario. The file is the output of
+    /// `berthctl history --all`
     #[arg(long, value_name = "FILE", conflicts_with = "scenario")]
     replay: Option<PathBuf>,
-    /// Play the history this many times faster
+    /// Replay the history this many times faster
     #[arg(long, value_name = "N", value_parser = factor, requires = "replay", conflicts_with_all = ["seconds", "scenario"])]
     speed: Option<f64>,
-    /// Multiply the nodes and pods by this; the subnets keep their size
+    /// Multiply the numbers of nodes and pods by this factor; the subnets keep their size
     #[arg(long, value_name = "N", value_parser = factor)]
     scale: Option<f64>,
-    /// Change a key of the scenario, after --scale: cidrs=10.0.0.0/22, thresholds.add_p99_ms=50;
-    /// may be repeated
+    /// Override a setting of the scenario, such as cidrs=10.0.0.0/22 or thresholds.add_p99_ms=50.
+    /// Applied after --scale; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// How long to measure in each round, such as 90 or 5m; a history is fitted into this time
+    /// How long to measure in each round, such as 90 or 5m. With --replay, the history is stretched
+    /// or compressed to this length
     #[arg(long, value_parser = length)]
     seconds: Option<u32>,
     /// Random seed, to reproduce the same sequence of requests
     #[arg(long)]
     seed: Option<u64>,
-    /// For allocate: numbers of concurrent requests (closed loop), one round for each; '' skips
-    /// these rounds
+    /// For allocate scenarios: run one round with each of these numbers of concurrent requests
+    /// (closed loop); '' skips these rounds
     #[arg(long, value_name = "N,..", value_parser = numbers)]
     in_flight: Option<Numbers>,
-    /// For allocate: request rates per second (open loop), one round for each; '' skips these
-    /// rounds
+    /// For allocate scenarios: run one round at each of these rates, in requests per second (open
+    /// loop); '' skips these rounds
     #[arg(long, value_name = "RATE,..", value_parser = numbers)]
     open_loop: Option<Numbers>,
-    /// For allocate: how long to run before measuring each round
+    /// For allocate scenarios: how long each round runs before the measurement starts
     #[arg(long, value_parser = whole_seconds)]
     warm_up_seconds: Option<u32>,
 }

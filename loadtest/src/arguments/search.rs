@@ -8,7 +8,8 @@ use super::RunArguments;
 
 #[derive(Debug, Args)]
 pub struct SearchArguments {
-    /// Run the scenario at most this often; each trial at most doubles the load
+    /// The maximum number of times to run the scenario. The load at most doubles from one trial to
+    /// the next
     #[arg(long, default_value_t = 8, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=30))]
     trials: u32,
     #[command(flatten)]

@@ -18,8 +18,8 @@ use super::{Node, conflist};
 use crate::files::{read_json, replace};
 
 pub const PLUGIN: &str = "berth-cni";
-/// The file next to berth-cni from which it reads the cluster's name, if a network definition does
-/// not specify one.
+/// The name of a file next to berth-cni that holds the cluster's name. berth-cni reads it if its
+/// network configuration does not name a cluster.
 const CLUSTER_FILE: &str = "berth-cni.cluster";
 /// The name of the loopback plugin, which containerd runs for every pod. berth-cni can act as this
 /// plugin if it is missing.
@@ -36,8 +36,8 @@ pub struct Installation {
     pub plugin: PathBuf,
     /// The name by which Berth's servers identify this Kubernetes cluster.
     pub cluster: String,
-    /// True if the process runs in the node's root file system, so folder paths are the node's own.
-    /// False if they are paths of the container's volumes.
+    /// True if the process has entered the node's root file system, so that folder paths refer to
+    /// the node directly. If false, they refer to volumes that are mounted in the container.
     pub is_on_node: bool,
 }
 
@@ -132,8 +132,9 @@ impl Installation {
         self.install_cluster_name(bin_dir)?;
         let installed = bin_dir.join(PLUGIN);
         let loopback = bin_dir.join(LOOPBACK);
-        // When updating berth-cni, also update `loopback` if it is a copy of the old binary. An
-        // earlier release's binary may need a C library that the node lacks.
+        // When updating berth-cni, also update the `loopback` plugin if it is a copy of the old
+        // berth-cni. The old binary may not run on this node, because earlier releases needed a C
+        // library that the node may lack.
         if !is_there(&installed, plugin) {
             if read(&installed).is_ok_and(|old| is_there(&loopback, &old)) {
                 put(&loopback, plugin, PROGRAM_MODE)?;
@@ -153,9 +154,9 @@ impl Installation {
         Ok(self.remove_earlier_conflists(conf_dir)?)
     }
 
-    /// Removes configurations that Berth installed earlier and no longer uses. After the file is
-    /// renamed, or Berth switches to secondary networks only, the runtime could otherwise keep
-    /// choosing the old file.
+    /// Removes CNI configurations that Berth installed earlier and no longer uses. They are left
+    /// over if the user changes the file name, or switches Berth to serve only secondary networks.
+    /// The runtime could otherwise keep choosing the old file.
     fn remove_earlier_conflists(&self, conf_dir: &Path) -> Result<(), String> {
         let target = self.target(conf_dir);
         let is_earlier = |path: &PathBuf| {
@@ -214,13 +215,15 @@ impl Installation {
             beside.insert("confDir".to_owned(), conf_dir.into());
             content = format!("{ours:#}\n").into_bytes();
         }
-        // The `.own` file holds only Berth's part of the configuration. Runtimes ignore files with
-        // that extension.
+        // Keep a copy of what Berth installs in a file with the extension `.own`. It tells Berth's
+        // entries apart from plugins that other programs add later. Runtimes ignore files with that
+        // extension.
         let copy = target.with_added_extension("own");
         let previous = Some(read_json(&copy)).filter(Value::is_object);
         let updated = || conflist::updated(&installed(target), previous.as_ref(), &ours);
-        // Apply a changed `beside` setting without asking the agent. Handing pods back to the other
-        // network must work even if the agent or the servers are down.
+        // If the `beside` setting has changed so that Berth serves no additional pods, apply it
+        // without asking the agent. Handing pods back to the other network must work even if the
+        // agent or the servers are down.
         if let Some(changed) = conflist::with_beside(installed(target), &ours) {
             put(target, format!("{changed:#}\n").as_bytes(), FILE_MODE)?;
         }
@@ -241,8 +244,9 @@ impl Installation {
         Ok(self.install_node_cidrs(&ours)?)
     }
 
-    /// Writes the configuration's `node_cidrs` to a file next to the agent's socket. Otherwise the
-    /// agent would learn of a new Service CIDR only at the next ADD.
+    /// Writes the configuration's `node_cidrs`, which include the Service CIDRs, to a file next to
+    /// the agent's socket. Otherwise the agent would learn of a new Service CIDR only at the next
+    /// CNI ADD.
     fn install_node_cidrs(&self, network: &Value) -> Result<(), String> {
         let cidrs = node_cidrs(network);
         let file = self.node.socket.with_file_name("node-cidrs");
@@ -252,9 +256,10 @@ impl Installation {
         }
     }
 
-    /// Returns an error if this pod is meant to run beside another network, but the configuration
-    /// lacks the `beside` key. A new pod can mount the configuration before the operator has added
-    /// that key, and installing it would take over all pods.
+    /// Returns an error if Berth is meant to run beside another network, but the CNI configuration
+    /// lacks the `beside` key. This can happen if this pod starts before the operator has added the
+    /// key. Installing that configuration would make Berth take over all of the other network's new
+    /// pods.
     fn check_beside(&self, network: &Value) -> Result<(), String> {
         if self.node.beside_cidrs.is_some() && network["plugins"][0]["beside"].is_null() {
             return Err("this pod runs with --beside-cidrs, but the CNI configuration lacks the key beside; wait two minutes \
@@ -275,8 +280,8 @@ impl Installation {
         }
     }
 
-    /// Asks the agent whether it can serve pods now. An exhausted subnet counts as ready, so that
-    /// pods that do not need that subnet are not kept waiting.
+    /// Asks the agent whether it can serve pods now. The agent also counts as ready if the subnet
+    /// is full, so that pods that use other subnets are not kept waiting.
     async fn check_ready(&self, network: &Value, target: &Path) -> Result<(), Obstacle> {
         let request = StatusRequest {
             vswitch: vswitch(network).to_owned(),
@@ -306,8 +311,10 @@ impl Installation {
     }
 }
 
-/// Reads the CNI configuration at Berth's file path. A symlink without Berth's `.own` copy is read
-/// as `Null`, because an uninstall left it there for Multus.
+/// Reads the CNI configuration at `target`, where Berth installs its file.
+///
+/// An uninstall may leave a symlink at this path for Multus. That is not an installed
+/// configuration, so a symlink without Berth's `.own` file next to it is read as `Null`.
 fn installed(target: &Path) -> Value {
     if target.is_symlink() && !target.with_added_extension("own").exists() {
         Value::Null
@@ -317,8 +324,10 @@ fn installed(target: &Path) -> Value {
 }
 
 /// Returns the details that the agent must check before Berth takes over the node from another CNI
-/// plugin. Returns `None` if no plugin is displaced, or if the main plugin is not berth-cni, whose
-/// links are the only ones that the agent can check.
+/// plugin. Returns `None` if there is no such plugin.
+///
+/// Also returns `None` if the main plugin in `network` is not berth-cni, because the agent can
+/// check only the links that berth-cni uses.
 fn displacement(network: &Value, target: &Path) -> Result<Option<Displacement>, String> {
     let main = &network["plugins"][0];
     let Some(file) = displaced(network, target).filter(|_| main["type"] == PLUGIN) else {

@@ -1,5 +1,5 @@
-//! Runs the installer's loop. Each round queries the container runtime, reports to the agent if new
-//! pods bypass Berth, and installs the CNI files.
+//! Runs the loop that keeps Berth's CNI files installed. Each round queries the container runtime,
+//! tells the agent if new pods are not using Berth, and installs the files.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use super::install::{Installation, Obstacle, PLUGIN};
 use super::runtime::{self, Runtime};
 use berth_client::chain;
 
-/// The pause between rounds after a successful install, and so the longest delay before a changed
-/// configuration is installed.
+/// The pause between rounds after a successful install. A changed configuration is therefore
+/// installed within this time.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// The pause between rounds while the install is incomplete. It is short because pods may be
 /// waiting for the first configuration.
@@ -33,8 +33,8 @@ pub struct Installer {
     runtime: Option<Runtime>,
     obstacle: Option<Obstacle>,
     problem_since: Option<Instant>,
-    /// True if the agent may still hold a problem that was reported earlier, and that must be
-    /// cleared once it is gone.
+    /// True if the agent may still be showing a problem that the installer reported earlier. The
+    /// installer must tell the agent when that problem is gone.
     must_clear: bool,
 }
 
@@ -60,8 +60,8 @@ impl Installer {
         loop {
             self.ask().await;
             let folders = Folders::choose(&self.installation.node, self.runtime.as_ref());
-            // Check for problems before installing, because the install would hide that another
-            // program keeps removing Berth's file.
+            // Check for problems before installing. If another program keeps removing Berth's file,
+            // installing first would restore the file and hide the problem.
             self.report(self.problem(&folders)).await;
             self.install(&folders).await;
             sleep(if self.obstacle.is_none() {
@@ -109,8 +109,8 @@ impl Installer {
         self.obstacle = obstacle;
     }
 
-    /// Returns the reason why new pods on this node do not use Berth, if there is one. Waiting for
-    /// the agent is not included, because the agent reports its own problems.
+    /// Returns the reason why new pods on this node do not use Berth, if there is one. An agent
+    /// that is not ready yet does not count, because the agent reports its own problems.
     fn problem(&self, folders: &Folders) -> Option<String> {
         let fault = match &self.obstacle {
             Some(Obstacle::Fault(reason)) => Some(reason.clone()),

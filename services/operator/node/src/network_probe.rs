@@ -1,8 +1,9 @@
-//! Implements `berth-operator survey`, which reports a node's existing network so that an install
-//! without subnets can choose free ranges.
+//! Implements `berth-operator survey`, which reports a node's existing network. If Berth is
+//! installed without subnets, the operator uses these reports to choose address ranges that are
+//! free.
 //!
 //! The report is written as the container's termination message. The operator reads it from the
-//! pod's status, so the node needs no Kubernetes token.
+//! pod's status, so the container needs no Kubernetes token.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -44,7 +45,8 @@ pub struct Survey {
     /// The existing network's cluster-wide pod ranges, as Flannel's daemon wrote them to its subnet
     /// file.
     pub cidrs: Vec<String>,
-    /// This node's share of the pod ranges, from the existing network's CNI configuration.
+    /// The pod CIDRs that the existing network has assigned to this node, according to its CNI
+    /// configuration.
     pub blocks: Vec<String>,
     /// The private networks to which the node has routes, widened to at least /16 for IPv4 and /48
     /// for IPv6.
@@ -128,9 +130,11 @@ fn other_network(folders: &Folders, flannel_file: &str) -> Survey {
     }
 }
 
-/// Returns the private networks in the node's routing tables, widened and merged. It skips default
-/// routes and the /1 routes with which VPNs override them, because those do not show that a range
-/// is in use.
+/// Returns the private networks in the node's routing tables. Each is widened to at least /16
+/// (IPv4) or /48 (IPv6), and adjacent ones are merged.
+///
+/// Default routes are skipped, and so are the /1 routes with which VPNs override them. Such routes
+/// do not show that a range is in use.
 fn routes(ipv4: &str, ipv6: &str) -> Vec<String> {
     let column = |line: &str, at| u128::from_str_radix(line.split_whitespace().nth(at)?, 16).ok();
     let of_ipv4 = |line| {

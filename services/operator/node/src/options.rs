@@ -21,24 +21,29 @@ pub struct Node {
     /// The CNI configuration to install, under its own file name [default: none is installed]
     #[arg(long, env = "BERTH_CONFLIST", value_name = "FILE")]
     pub conflist: Option<PathBuf>,
-    /// The --overlay value that the agent runs with. While it is off, a CNI configuration with the mode overlay is not installed
+    /// The --overlay value that the agent runs with. If it is off, a CNI configuration that needs
+    /// the overlay is not installed
     #[arg(long, env = "BERTH_AGENT_OVERLAY", default_value = "off", value_parser = ["off", "vxlan", "direct"])]
     pub overlay: String,
-    /// The --beside-cidrs value that the agent runs with. While it is set, a CNI configuration without the key beside is not installed
+    /// The --beside-cidrs value that the agent runs with. If it is set, the CNI configuration is
+    /// installed only if it has the key "beside"
     #[arg(long, env = "BERTH_AGENT_BESIDE_CIDRS", value_name = "CIDRS")]
     pub beside_cidrs: Option<String>,
-    /// Install the plugin but no CNI configuration, for clusters where Berth serves only secondary networks
+    /// Install the plugin but no CNI configuration, for clusters where Berth serves only secondary
+    /// networks
     #[arg(long, env = "BERTH_AGENT_SECONDARY_ONLY")]
     pub secondary_only: bool,
-    /// A directory of CNI configurations to install in [default: the runtime's, or /etc/cni/net.d if it is not asked]
+    /// Directory in which to install the CNI configuration [default: the container runtime's, or
+    /// /etc/cni/net.d if that is unknown]
     #[arg(
         long = "cni-conf-dir",
         env = "BERTH_CNI_CONF_DIR",
         value_name = "FOLDER"
     )]
     pub conf_dir: Option<PathBuf>,
-    /// A directory of CNI plugins to install in. berth-cni is copied there from this program's directory, and also installed as
-    /// loopback if that plugin is missing [default: the runtime's, or /opt/cni/bin if it is not asked]
+    /// Directory in which to install the CNI plugin. berth-cni is copied there from this program's
+    /// directory. It is also installed as the loopback plugin if that is missing [default: the
+    /// container runtime's, or /opt/cni/bin if that is unknown]
     #[arg(long = "cni-bin-dir", env = "BERTH_CNI_BIN_DIR", value_name = "FOLDER")]
     pub bin_dir: Option<PathBuf>,
 }

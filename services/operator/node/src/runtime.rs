@@ -44,12 +44,12 @@ struct StatusResponse {
     info: HashMap<String, String>,
 }
 
-/// Changes this process's root to the container runtime's, so that absolute paths and symlinks
-/// resolve as they do for the runtime. Relative paths still start at the container's own root.
-/// Returns the runtime's socket, if it can be queried.
+/// Changes this process's root directory to the container runtime's. Absolute paths and symlinks
+/// then resolve as they do for the runtime, while relative paths still start at the container's own
+/// root. Returns the runtime's socket, if the runtime can be queried.
 ///
-/// The root is taken from the parent process, which is the runtime's shim. This finds the runtime
-/// that runs the pods even on a node that has several.
+/// The root is taken from the parent process, which is the runtime's shim. So if a node has several
+/// runtimes, this finds the one that runs the pods.
 pub fn enter_node() -> io::Result<Option<String>> {
     let shim = parent_id();
     let command = fs::read_to_string(format!("/proc/{shim}/cmdline"))?;
@@ -58,9 +58,9 @@ pub fn enter_node() -> io::Result<Option<String>> {
     Ok(socket(&command))
 }
 
-/// Extracts containerd's socket from its shim's command line, if the shim runs in the containerd
-/// namespace `k8s.io`. Docker also uses containerd, but in another namespace and with its own CNI
-/// settings.
+/// Extracts the path of containerd's socket from the command line of its shim. Returns `None`
+/// unless the shim runs in the containerd namespace `k8s.io`. Docker also uses containerd, but in
+/// another namespace, and containerd's CNI settings do not apply to it.
 fn socket(shim_command: &str) -> Option<String> {
     let after = |flag: &str| {
         shim_command
