@@ -2,12 +2,12 @@
 //! assigned, so that Berth does not give them to other pods. It reads spreadsheets, the records of
 //! host-local, Whereabouts and Terway, or the addresses of running pods.
 //!
-//! Each source has its own module. Read `pods.rs` first, which is the simplest one. It uses the
-//! modules that the imports from Kubernetes share:
+//! Each source has its own module. Read `pods.rs` first, which is the simplest. It shows how these
+//! shared modules work together:
 //!
-//! 1. `kubernetes_objects` reads objects with kubectl.
-//! 2. `plan` describes what to import.
-//! 3. `ledger` compares that plan with what the servers already have, and sends it to them.
+//! 1. `kubernetes_objects` lists the pods with kubectl.
+//! 2. `plan` decides which addresses to import, and finds conflicts with what Berth already has.
+//! 3. `ledger` reads Berth's state from the servers, and applies the plan.
 //! 4. `report` displays the result.
 //!
 //! The crate knows nothing of berthctl's other commands, or of how the servers store the ledger. It
