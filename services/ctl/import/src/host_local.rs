@@ -28,8 +28,8 @@ Run this after you have cordoned the node (kubectl cordon) and switched its CNI 
 runtime notifies Berth when an imported pod ends, and its address is freed. The directory is not modified, and the import can be repeated.
 The exit status is 1 if there is a conflict: the address may then be in use twice, and its row shows what to do.";
 
-/// The number of an address's most recent history events to search for an earlier import. An
-/// address rarely has more events than that since its import.
+/// How many of an address's most recent history events we search, to see whether an earlier import
+/// has already handled it. An address rarely has more events than this since its import.
 const EVENTS_MAX: u32 = 100;
 
 /// Import the addresses that running pods got from the host-local plugin, so that no new pod gets
@@ -67,8 +67,8 @@ struct Importer<'a> {
 // === impl HostLocal ===
 
 impl HostLocal {
-    /// Imports the directory's attachments one at a time. Each address that is still in use is
-    /// allocated to its container, as if the container had just requested it.
+    /// Imports the container interfaces in host-local's directory, one at a time. Each address that
+    /// is still in use is allocated to its container, as if the container had just requested it.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let unreadable = |source| Error::Unreadable {
             path: self.directory.clone(),
@@ -133,8 +133,11 @@ impl Importer<'_> {
         Ok(rows)
     }
 
-    /// Checks an address against the ledger. Returns the outcome and its reason if the address
-    /// needs no allocation or conflicts with one. Returns `None` if it should be allocated.
+    /// Checks an address from host-local against Berth's ledger. Returns `None` if the import
+    /// should allocate the address.
+    ///
+    /// Otherwise returns the outcome and its reason. For example, the address is already imported,
+    /// lies outside all vSwitches, or belongs to another pod.
     async fn stands(
         &self,
         attachment: &Attachment,
@@ -179,8 +182,8 @@ impl Importer<'_> {
     }
 
     /// Returns true if the history shows that Berth has already released this address for this
-    /// container. That means that the container has ended, and host-local's file remains only
-    /// because nothing deletes it any more.
+    /// container. The container has then ended since an earlier import. Its file in host-local's
+    /// directory remains only because host-local no longer runs.
     async fn has_ended(&self, attachment: &Attachment, address: &str) -> Result<bool, Error> {
         let request = v1::ListHistoryRequest {
             subject: Some(Subject::Address(address.to_owned())),
@@ -194,8 +197,9 @@ impl Importer<'_> {
         Ok(changes.any(|row| row.kind == "allocation" && row.after.is_empty() && is_its(&row.key)))
     }
 
-    /// Allocates `addresses` to the attachment. If that is refused for the pod, retries without the
-    /// pod's identity, since all that matters is that no other pod gets the addresses.
+    /// Allocates `addresses` to the container's interface. If the request fails, retries it without
+    /// the pod's identity, because the refusal may be specific to that pod. What matters is only
+    /// that no other pod gets the addresses.
     async fn adopt(
         &self,
         attachment: &Attachment,

@@ -14,8 +14,8 @@ use berthctl_common::kubernetes::kubectl::Kubectl;
 
 /// The number of objects to request per page from the Kubernetes API.
 const PAGE_SIZE: u32 = 2_500;
-/// The annotation of a mirror pod that contains the UID under which the node knows the
-/// corresponding static pod.
+/// An annotation on the mirror pod of a static pod. It contains the UID under which the node knows
+/// the static pod, which differs from the mirror pod's own UID.
 const MIRROR: &str = "kubernetes.io/config.mirror";
 
 /// A Kubernetes object, reduced to the fields that the imports need.

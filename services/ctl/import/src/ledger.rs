@@ -110,8 +110,9 @@ impl Ledger<'_> {
         if plan.withheld().is_empty() {
             return Ok(());
         }
-        // Register each network's ranges now rather than at its first ADD. Other hosts may use the
-        // addresses outside these ranges, so no claim may take one in the meantime.
+        // Tell the servers each network's address ranges now. Otherwise they would only learn them
+        // at the network's first CNI ADD. Until then, a claim could take an address outside these
+        // ranges, which another host may be using.
         for (network, ranges) in &plan.network_ranges {
             let request = v1::SetNetworkRangesRequest {
                 change: self.change(),
@@ -212,8 +213,8 @@ impl Ledger<'_> {
         }
     }
 
-    /// Allocates the addresses of the plan's attachments to their pods. An attachment that the
-    /// server refuses stays in the plan, and a conflict is recorded for it.
+    /// Allocates the addresses in the plan to the pods that have them. If the server refuses a
+    /// pod's interface, that interface stays in the plan, and a conflict is recorded for it.
     pub(super) async fn adopt(&self, plan: &mut Plan) -> Result<(), Error> {
         let bar = bar(plan);
         let mut waiting = std::mem::take(&mut plan.attachments).into_iter();

@@ -1,5 +1,5 @@
-//! Plans the import of one subnet: which addresses to adopt, and which conflicts prevent that. This
-//! module does no I/O.
+//! Plans the import of one subnet. The plan says which of the pods' addresses Berth should take
+//! over ("adopt"), and which conflicts prevent that. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,8 +10,9 @@ use berth_proto::v1;
 use crate::kubernetes_objects::Pod;
 use crate::report::takeover::{Finding, Kind, SubnetReport, Takeover};
 
-/// The network name used for imported attachments whose container ID is unknown. No container
-/// runtime has a network with this name, so no CNI garbage collection will free their addresses.
+/// The CNI network name under which we import a pod interface whose container ID is unknown. No
+/// container runtime has a network with this name, so CNI garbage collection never frees these
+/// addresses.
 pub(super) const IMPORTED: &str = "imported";
 
 /// The vSwitches and assigned addresses that Berth already has. Empty if Berth is not installed.
@@ -40,8 +41,8 @@ pub(super) struct Attachment {
     pub node: String,
     /// The interface's addresses, with IPv4 first.
     pub addresses: Vec<IpAddr>,
-    /// The address space that the addresses belong to, which is Whereabouts' `network_name`. Equal
-    /// addresses are only duplicates within the same space.
+    /// The address space that the addresses belong to, which Whereabouts calls `network_name`. Two
+    /// pods with the same address only conflict if they are in the same space.
     pub space: String,
     /// True if the pod is terminating. It may then still show an address that it has already
     /// released.
@@ -55,9 +56,9 @@ pub(super) struct Plan {
     /// The vSwitch's subnets, one per address family, with IPv4 first.
     pub subnets: Vec<Subnet>,
     pub exclusions: Vec<AddressRange>,
-    /// The parts of the subnets that the NetworkAttachmentDefinitions do not allow pods to use.
-    /// They do not become exclusions of the vSwitch, so that editing a definition can make them
-    /// available later.
+    /// The parts of the subnets that lie outside the ranges of the NetworkAttachmentDefinitions. We
+    /// do not add them to the vSwitch's exclusions, so that a user can later make them available by
+    /// editing a definition.
     pub outside_ranges: Vec<AddressRange>,
     /// The name and the address ranges of each CNI network that still uses Whereabouts.
     pub network_ranges: Vec<(String, Vec<AddressRange>)>,
@@ -66,8 +67,8 @@ pub(super) struct Plan {
     pub follows_definitions: bool,
     /// The NetworkAttachmentDefinitions that use this vSwitch, as "NAMESPACE/NAME".
     pub networks: Vec<String>,
-    /// The pod interfaces to import. After [`Plan::check`], only those remain that can be adopted
-    /// and have not been yet.
+    /// The pod interfaces to import. [`Plan::check`] removes those that cannot be imported, and
+    /// those that Berth already has.
     pub attachments: Vec<Attachment>,
     /// The number of addresses that Berth has already assigned to their pods.
     pub adopted: usize,
@@ -138,9 +139,12 @@ impl Known {
 }
 
 impl Attachment {
-    /// Creates an attachment for a pod whose container ID is unknown, since Kubernetes does not
-    /// expose it. The ID is made from the pod's UID and the first address, because one interface
-    /// may have addresses from several vSwitches.
+    /// Describes a pod's interface for the import if its container ID is unknown, because
+    /// Kubernetes does not expose that ID.
+    ///
+    /// We make up an ID from the pod's UID and the first address. The address is included because
+    /// one interface may have addresses from several vSwitches, and each of these is imported
+    /// separately.
     pub(super) fn without_container(pod: &Pod, interface: &str, addresses: Vec<IpAddr>) -> Self {
         let identity = pod.identity();
         Self {
@@ -180,8 +184,8 @@ impl Plan {
         self.note(Kind::Conflict, None, message);
     }
 
-    /// Returns the addresses that the NetworkAttachmentDefinitions keep from pods, but that a
-    /// vSwitch would otherwise assign.
+    /// Returns the addresses that a vSwitch would assign to pods, but that lie outside the ranges
+    /// of the NetworkAttachmentDefinitions.
     pub(super) fn withheld(&self) -> Vec<AddressRange> {
         let subnets = self.subnets.iter();
         let special = subnets.flat_map(|one| one.excluded_by_rule(NetworkKind::Routed));
@@ -192,8 +196,8 @@ impl Plan {
         self.findings.iter().any(Finding::is_blocking)
     }
 
-    /// Checks the subnet and the attachments for conflicts with each other and with Berth's current
-    /// state. Keeps only the attachments that still need to be adopted.
+    /// Checks the planned subnet and pod interfaces for conflicts, both with each other and with
+    /// Berth's current state. Keeps only the interfaces that still need to be imported.
     pub(super) fn check(&mut self, known: &Known) {
         let mut excluded = self.find_vswitch(known);
         excluded.extend(&self.exclusions);
@@ -232,9 +236,9 @@ impl Plan {
         }
     }
 
-    /// Switches the plan to the existing vSwitch with the same CIDRs, if there is one, and returns
-    /// that vSwitch's excluded ranges. Records a conflict if an existing vSwitch is incompatible
-    /// with the plan.
+    /// Looks for an existing vSwitch with the same CIDRs as the plan. If there is one, the plan
+    /// uses it, and its excluded ranges are returned. Records a conflict if an existing vSwitch is
+    /// incompatible with the plan.
     fn find_vswitch(&mut self, known: &Known) -> Vec<AddressRange> {
         let mut rows = known.vswitches.iter();
         let Some(row) = rows.find(|row| overlap(&subnets_of(row), &self.subnets)) else {
@@ -269,9 +273,13 @@ impl Plan {
         exclusions_of(row)
     }
 
-    /// Returns true if the attachment's addresses should be adopted. Returns false if Berth already
-    /// has them, would never assign them, or cannot adopt them. The last two cases are recorded in
-    /// the plan's `findings`.
+    /// Returns true if the import should allocate the addresses of this pod interface. Returns
+    /// false in three cases:
+    /// - Berth has already assigned them to this pod.
+    /// - They are excluded, so Berth would never assign them.
+    /// - A conflict prevents the import.
+    ///
+    /// The last two cases are recorded in the plan's `findings`.
     fn needs_adoption(
         &mut self,
         attachment: &Attachment,

@@ -24,9 +24,9 @@ Examples:
 Berth cannot stop the old IPAM from assigning addresses. So cordon the nodes, import, switch the network to Berth, import again, and uncordon.
 The exit status is 1 if there is a duplicate or a conflict.";
 
-/// The maximum number of import rounds. Each round adopts the pods that started during the previous
-/// one. If new pods still appear after this many rounds, the old IP address manager has not been
-/// stopped.
+/// The maximum number of import rounds. Each round imports the pods that started during the
+/// previous round. If new pods still appear after this many rounds, the old IP address manager is
+/// still assigning addresses.
 const ROUNDS_MAX: usize = 4;
 
 /// Import the addresses that pods got from any other IPAM, as reported by Kubernetes

@@ -1,4 +1,4 @@
-//! Finds the subnets and gateways that a sheet states outside its table: in title rows, or in the
+//! Finds the subnets and gateways that a sheet mentions outside its table: in title rows, or in the
 //! name of the sheet or file.
 
 use std::collections::VecDeque;
@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use berth_address::{AddressRange, parse};
 use ipnet::IpNet;
 
-/// The number of most recent subnets and gateways from titles to keep. The number is limited
-/// because every row searches them.
+/// How many subnets, and how many gateways, we remember from a sheet's titles. Only the most recent
+/// ones are kept, because each row searches all of them.
 const KEPT_MAX: usize = 64;
 const BEFORE_LENGTH: [&str; 6] = ["/", "mask", "netmask", "length", "prefix", "cidr"];
 const BEFORE_GATEWAY: [&str; 3] = ["gateway", "gw", "router"];
@@ -27,8 +27,8 @@ fn keep<T>(latest: &mut VecDeque<T>, value: T) {
 }
 
 impl Titles {
-    /// Records the subnets and gateways that `text` states. Returns true if it states at least one,
-    /// and contains no other address.
+    /// Records the subnets and gateways that appear in `text`. Returns true if `text` looks like a
+    /// title: it has at least one subnet or gateway, and no other address.
     pub fn read(&mut self, text: &str) -> bool {
         let text = text.to_lowercase().replace('/', " / ");
         let words = text
@@ -87,7 +87,8 @@ impl Titles {
             .max_by_key(IpNet::prefix_len)
     }
 
-    /// Returns the gateway that the titles state for `subnet`, or an empty string if there is none.
+    /// Returns the gateway that the sheet's titles give for `subnet`, or an empty string if there
+    /// is none.
     pub fn gateway(&self, subnet: IpNet) -> String {
         let found = self.gateways.iter().find(|one| subnet.contains(*one));
         found.map(ToString::to_string).unwrap_or_default()

@@ -13,8 +13,8 @@ pub(super) fn new_subnets(
     rows: &[Row],
     nodes: &[v1::Node],
 ) -> Vec<NewSubnet> {
-    // Count only nodes without a pool, because a pool's nodes use only the subnets that the pool or
-    // a PodNetworking rule lists.
+    // Count only the nodes that belong to no node pool. A pool's nodes use only the subnets that
+    // the pool or a PodNetworking rule lists, so they will not use a new subnet.
     let mut nodes_by_zone = BTreeMap::<&str, usize>::new();
     for node in nodes.iter().filter(|node| node.pool.is_empty()) {
         *nodes_by_zone.entry(&node.zone).or_default() += 1;

@@ -25,8 +25,11 @@ impl Within {
         self.0.is_empty() || !self.is_outside(&[range])
     }
 
-    /// Returns those of a row's `entries` that lie within the selected ranges. If the row could not
-    /// be parsed, the addresses in any of its `cells` decide whether its error is kept.
+    /// Returns those of a row's `entries` that lie within the ranges of `--within`.
+    ///
+    /// If the row could not be parsed, `entries` is an error. We then look for addresses in the
+    /// row's `cells`. If it has some and all are outside the ranges, the row does not matter, and
+    /// the error is dropped.
     pub fn select(
         &self,
         entries: Result<Vec<Entry>, String>,

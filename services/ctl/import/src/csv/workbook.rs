@@ -14,8 +14,9 @@ use zip::ZipArchive;
 
 use super::text::Unreadable;
 
-/// The marker at the start of a cell whose formula has no usable result. The reason follows the
-/// marker. It is a Unicode noncharacter, which is reserved for a program's internal use.
+/// Marks a cell whose formula has no usable result. Such a cell's text is this character, followed
+/// by the reason. The character is a Unicode noncharacter, which is reserved for a program's
+/// internal use.
 pub(super) const NO_RESULT: char = '\u{fdd0}';
 const ZIP: &[u8] = b"PK\x03\x04";
 /// The magic bytes of an .xls file, and of a password-protected .xlsx file.
@@ -125,9 +126,12 @@ impl Workbook {
         if bytes.starts_with(ZIP) {
             check_unpacked_size(&bytes)?;
         }
-        // Parse on another thread while watching the memory use. calamine copies a shared string or
-        // formula into every cell of an .xls, without any limit. If we return an error, the process
-        // exits, which also stops the parser thread.
+        // Parse on another thread, and watch the process's memory use meanwhile. For an .xls file,
+        // the `calamine` crate copies a shared string or formula into every cell that uses it,
+        // without any limit.
+        //
+        // We cannot stop that thread. But if we return an error, the process exits, which ends the
+        // thread too.
         let limit_kib = resident_kib() + OPEN_KIB_MAX;
         let parser = thread::spawn(move || Self::parse(bytes));
         while !parser.is_finished() {
@@ -234,8 +238,8 @@ impl Grid {
         check_size(self.bytes)
     }
 
-    /// Copies a merged cell's text into each non-empty row that the merged `area` spans. Only the
-    /// area's first column is filled.
+    /// Handles a merged cell that spans several rows. Copies its text into each non-empty row of
+    /// the merged `area`, so that every row has the value. Only the area's first column is filled.
     fn fill_down(&mut self, area: Dimensions) -> Result<(), Unreadable> {
         let mut row = area.start.0 as usize;
         let column = area.start.1 as usize;

@@ -17,8 +17,8 @@ use super::{live_addresses, machine};
 /// The interface to assume if a file has no interface line, which older versions of host-local did
 /// not write.
 const INTERFACE_DEFAULT: &str = "eth0";
-/// The age below which an address file is assumed to be in use even if no process has the address.
-/// A pod that is still starting has its address before it has a process.
+/// An address file younger than this counts as in use, even if no process has the address. A pod
+/// that is still starting gets its address before its first process runs.
 const YOUNG: Duration = Duration::from_secs(60);
 
 /// One interface of a container, with the addresses that host-local has assigned to it.
@@ -91,8 +91,8 @@ pub(super) fn read(directory: &Path, network: Option<&str>) -> io::Result<Vec<At
                 "the container that had this address ended before the machine's last boot",
             );
         }
-        // Conclude that an address is unused only if at least one of the network's addresses is
-        // visibly in use. Otherwise we may simply be unable to see the pods' processes.
+        // Conclude that an address is unused only if we can see another address of this network in
+        // use. If we see none, we may simply lack permission to inspect the pods' processes.
         let is_known = some_are_live && !entries.iter().any(is_young);
         is_known.then_some("no process on this machine uses this address any more")
     };

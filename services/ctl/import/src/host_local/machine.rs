@@ -54,9 +54,10 @@ impl Machine {
         })
     }
 
-    /// Fails if Berth has allocations on this node from a different boot. A request with a new boot
-    /// ID would tell the servers that the node has rebooted, and they would release the addresses
-    /// of all its pods.
+    /// Fails if Berth's allocations on this node have a different boot ID than this machine.
+    ///
+    /// We must not continue in that case. A request with a new boot ID tells the servers that the
+    /// node has rebooted, and they would release the addresses of all its pods.
     pub(super) async fn must_be_the_node(&self, session: &Session) -> Result<(), Error> {
         let request = v1::ListAllocationsRequest {
             node: self.node.clone(),

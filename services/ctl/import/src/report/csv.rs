@@ -11,8 +11,8 @@ use berthctl_common::output::{Document, Format};
 /// list all of them.
 const NAMED_MAX: usize = 50;
 
-/// The reason for skipping a row that contains only a free address. The text output does not list
-/// these rows individually, because a note summarizes them.
+/// The reason that is shown for a skipped row which contains only a free address. The text output
+/// does not list these rows individually, because a note summarizes them.
 pub const FREE_ROW: &str = "it has nothing but an address, which stays free";
 
 /// The result of `berthctl import csv`.
