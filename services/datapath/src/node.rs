@@ -307,8 +307,8 @@ impl Node {
         if request.is_standby {
             self.withdrawn.insert(request.owner.clone());
         }
-        // Write the nftables table first. One of the sysctls that are set below would let in
-        // unwanted traffic, and the table blocks that traffic.
+        // Write the nftables table first. The sysctl `route_localnet`, which may be set below,
+        // would let the pod reach the node's loopback addresses unless the table blocks that.
         match self.write_table() {
             Err(error) if self.needs_table(request) => return Err(error),
             Err(reason) => {

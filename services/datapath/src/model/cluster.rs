@@ -138,8 +138,9 @@ impl ClusterState {
         }
     }
 
-    /// Changes all node IDs to values that no ledger uses, so that nodes remembered from one
-    /// cluster cannot be confused with those of another.
+    /// Shifts all node IDs into a range that the servers never use. Call this when the state came
+    /// from a different cluster than the next update, so that the old nodes cannot be confused with
+    /// new nodes that have the same IDs.
     pub fn renumber(&mut self) {
         let far = |node: NodeId| node.wrapping_add(1 << 48);
         let nodes = std::mem::take(&mut self.nodes).into_iter();
