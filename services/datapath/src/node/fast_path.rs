@@ -211,8 +211,8 @@ impl Node {
     fn fast_config(&self) -> Config {
         let device = self.fast_path.device.clone().unwrap_or_default();
         Config {
-            // Disable the fast path while any pod's record is lost. A pod that is missing from the
-            // maps would be mistaken for one on another node.
+            // Disable the fast path while the record of any pod is lost. That pod would be missing
+            // from the eBPF maps, so the programs would mistake it for a pod on another node.
             is_enabled: !self.has_unrecorded
                 && self.knows_the_kernels_rules()
                 && !self.limits.has(Traffic::Node),
@@ -255,8 +255,9 @@ impl Node {
             pod.egress = lists.add(policies, isolation.egress);
         }
         let is_held = match request.is_static && !self.fast_path.is_confirmed {
-            // Until the servers confirm a static address, keep the pod on the fast path only if it
-            // is already there. An earlier agent process may have withdrawn the address.
+            // The servers have not yet confirmed that this node still has the static address. An
+            // earlier agent process may have withdrawn it. So keep the pod on the fast path only if
+            // it is already there.
             true => request
                 .ips()
                 .all(|address| loaded.is_fast(address, veth.index)),
@@ -271,8 +272,8 @@ impl Node {
     }
 
     /// Returns the size of the largest packet that the fast path forwards for a pod's address.
-    /// Larger packets go through the network stack, which fragments or rejects them according to
-    /// its interfaces and routes.
+    /// Larger packets go through the kernel's network stack, which fragments or rejects them as
+    /// usual.
     fn fast_mtu(&self, loaded: &FastPath, one: &Attachment, address: IpNet) -> u32 {
         let mode = one.request.mode;
         let Some((veth, out)) = self

@@ -25,7 +25,7 @@ use sandbox::SandboxFilter;
 #[derive(Debug, Default)]
 pub struct Filters {
     pub policies: Policies,
-    /// The pods to which the ledger has bound an address on this node, including pods whose
+    /// The pods that the servers have given an address on this node. This includes pods whose
     /// interface Berth did not create. It is `None` until the servers have reported them.
     bound: Option<Vec<(Owner, PolicyPod)>>,
     /// The pods in `bound` whose interface a DEL has already removed. They stay in `bound` until
@@ -59,8 +59,11 @@ impl Node {
         self.filters.policies.set_local(rules);
     }
 
-    /// Clears the `starts_closed` flag of all attachments. Otherwise these pods would be blocked
-    /// again whenever the node has no policy state, such as after policies are switched off and on.
+    /// Clears the `starts_closed` flag of all attachments. The flag blocks a pod's traffic while
+    /// the node has no policy state.
+    ///
+    /// If it stayed set, these pods would be blocked again the next time that state is missing,
+    /// such as after policies are switched off and on.
     fn forget_closed_starts(&mut self) -> Result<(), Error> {
         let closed = self.attachments().filter(|one| one.starts_closed).cloned();
         Vec::from_iter(closed).into_iter().try_for_each(|mut one| {
@@ -198,8 +201,10 @@ impl Node {
         has_older_pods && !self.filters.node.is_written() && has_rules()
     }
 
-    /// Writes the policy tables and then the fast path's maps. The existing tables are left
-    /// unchanged while the agent lacks the information needed to recreate their rules.
+    /// Writes the NetworkPolicy tables, and then the fast path's eBPF maps.
+    ///
+    /// After a restart, the agent may not yet know enough to recreate the rules that are in the
+    /// kernel. In that case the tables are left unchanged.
     pub(super) fn write_filters(&mut self) -> Result<(), Error> {
         let is_own = self.filters.node.is_taken_over() && !self.has_unrecorded;
         let mode = self
@@ -207,8 +212,9 @@ impl Node {
             .policy
             .filter(|_| self.knows_all_rules() || is_own);
         let written = mode.map_or(Ok(()), |mode| self.write_all(mode, None));
-        // Update the fast path last. It passes a request that it no longer allows to nftables. If
-        // nftables still had the old rules and accepted it, the connection would stay on that path.
+        // Update the fast path last. When the fast path no longer allows a connection, it leaves
+        // the packets to nftables. If nftables still had the old rules, it would accept them, and
+        // the forbidden connection would continue there.
         written.and(self.write_fast_path())
     }
 
@@ -217,11 +223,12 @@ impl Node {
     }
 
     /// Writes the policy tables of all pods and of the node. An error in one namespace does not
-    /// keep the others from being written. If `only` is set, errors from other sandboxes are
-    /// ignored.
+    /// keep the others from being written.
+    ///
+    /// If `only` holds a container ID, errors in the tables of all other pods are ignored.
     fn write_all(&mut self, mode: PolicyMode, only: Option<&str>) -> Result<(), Error> {
-        // Write the pods' tables first. The node may route a pod's Service connections back through
-        // that pod only after the pod has the rules to forward them.
+        // Write the pods' tables first. The node's table may route a pod's Service connections back
+        // through that pod, so the pod must already have the rules to forward them.
         let in_pods = self.write_in_pods(Some(mode), only);
         let wanted = self.node_table(mode);
         let sources = self.write_source_check();
@@ -260,8 +267,8 @@ impl Node {
         table
     }
 
-    /// Returns the possible interfaces of pods whose attachment record was lost. Such a pod's veth
-    /// has one of two names, so both are listed.
+    /// Returns the interfaces of pods whose attachment record was lost. Without the record, we do
+    /// not know which of two possible names a pod's veth has, so both names are listed.
     fn unrecorded_links(&self) -> impl Iterator<Item = Link<'_>> {
         let bound = self.filters.bound.iter().flatten();
         let lost =

@@ -1,5 +1,6 @@
-//! Describes which of the node's traffic bypasses netfilter on the fast path, so that other
-//! programs' netfilter rules can be checked against it. It then applies the result of that check.
+//! Works out which of the node's traffic bypasses netfilter on the eBPF fast path, so that the
+//! caller can check other programs' netfilter rules against that traffic. This module also applies
+//! the result of the check.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +25,8 @@ pub struct State {
 }
 
 impl Node {
-    /// Returns the traffic for which the netfilter rules must be checked. It is a copy, so that the
-    /// check can run without the node's lock and does not delay an ADD.
+    /// Returns the traffic for which the netfilter rules must be checked. The result is a copy, so
+    /// that the check can run without holding the node's lock, which would delay CNI ADD calls.
     pub fn bypass(&self) -> Bypass {
         self.foreign_rules.wanted.clone()
     }
@@ -48,9 +49,11 @@ impl Node {
         self.write_fast_path()
     }
 
-    /// Updates the fast path's restrictions from the last check of the netfilter rules, and returns
-    /// the flows that must stay off the fast path. Returns `None` if that check does not cover all
-    /// current pods. No further traffic may then move to the fast path.
+    /// Updates the fast path's restrictions from the last check of other programs' netfilter rules.
+    /// Returns the flows that must stay off the fast path.
+    ///
+    /// Returns `None` if the last check does not cover all current pods. In that case, no more
+    /// traffic may move to the fast path until the next check.
     pub(super) fn obey_foreign_rules(
         &mut self,
         device: Option<Link>,

@@ -36,9 +36,11 @@ impl Node {
         })
     }
 
-    /// Returns the uplink that the pod was created with, or the bridge that this uplink has since
-    /// joined. If that interface is gone or has no address, returns the uplink that a new pod would
-    /// get.
+    /// Returns the uplink that the pod was created with. If the uplink has since been added to a
+    /// bridge, returns that bridge instead.
+    ///
+    /// If the resulting interface is gone or has no address, returns the uplink that a new pod
+    /// would get.
     pub(super) fn uplink_of(
         &self,
         kernel: &mut Kernel,

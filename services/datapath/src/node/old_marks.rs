@@ -1,5 +1,7 @@
-//! Handles upgrades from release 0.3.0. That release marked Service connections that are routed
-//! back through their pod with a bit that Talos also uses.
+//! Handles upgrades from release 0.3.0, which used a different packet mark.
+//!
+//! The mark identifies Service connections that the node routes back through their pod. Release
+//! 0.3.0 used a bit for it that Talos also uses.
 
 use tracing::warn;
 
@@ -28,8 +30,9 @@ impl Node {
         }
     }
 
-    /// Returns the routing rules for the old packet mark that must be kept. They are needed until
-    /// the agent has received the policies and replaced the old policy table.
+    /// Returns the routing rules for the packet mark of release 0.3.0, as long as they are still
+    /// needed. The old policy table keeps setting that mark until the agent has received the
+    /// policies and replaced the table.
     pub(super) fn old_rules_in_use(&self, present: &Items) -> Items {
         let old = present.iter().filter(|item| successor(item).is_some());
         old.filter(|_| !self.has_written_policy_table())

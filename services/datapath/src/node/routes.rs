@@ -1,5 +1,5 @@
-//! Asks the kernel where it really routes packets for the node's own pods. Berth's route may exist
-//! but be overridden by another program's.
+//! Asks the kernel where it really routes packets for the node's own pods. Checking that Berth's
+//! route exists is not enough, because another program's route may override it.
 
 use std::net::IpAddr;
 
@@ -10,8 +10,8 @@ use crate::{Error, Request};
 impl Node {
     /// Returns true if the node is certain that it should route the pod's addresses.
     pub(super) fn is_routed(&self, request: &Request) -> bool {
-        // Until the servers confirm a static address, it may be one that an earlier agent process
-        // has withdrawn.
+        // An earlier agent process may have withdrawn a static address. So we cannot be sure that
+        // it is still ours until the servers confirm it.
         let is_unsure = request.is_static && !self.fast_path.is_confirmed;
         !is_unsure && !self.withdrawn.contains(&request.owner)
     }

@@ -19,8 +19,9 @@ pub struct Shaping {
 }
 
 impl Node {
-    /// Returns the bandwidth limits on each pod's primary interface, if Berth created that
-    /// interface. Pods taken over from Terway are left out, because they keep Terway's limits.
+    /// Returns the bandwidth limits on the primary interface of each pod whose interface Berth
+    /// created. Pods taken over from Terway (the previous CNI plugin) are left out, because they
+    /// keep the limits that Terway set.
     pub fn shaping(&self) -> Result<BTreeMap<Owner, Shaping>, Error> {
         let qdiscs = Kernel::open()?.qdiscs()?;
         let own = self
@@ -37,8 +38,9 @@ impl Node {
             };
             let shaping = Shaping {
                 limits_ingress: has("tbf") || has("htb"),
-                // What the pod sends arrives on the veth's ingress side, from where the `bandwidth`
-                // plugin redirects it to a separate device.
+                // The pod's outgoing packets arrive on the ingress side of the host's veth. To
+                // limit them, the `bandwidth` plugin adds an `ingress` qdisc there, which redirects
+                // them to a separate device.
                 limits_egress: has("ingress"),
                 bypasses_node,
             };

@@ -1,5 +1,6 @@
-//! Describes the node's fast-path traffic, so that the kernel's routes, routing rules and IPsec
-//! policies can be checked against it. It then applies the result of that check.
+//! Works out which traffic the node sends over the eBPF fast path, so that the caller can check
+//! whether the kernel's routes, routing rules or IPsec policies would treat it differently. This
+//! module also applies the result of the check.
 
 use ipnet::IpNet;
 
@@ -20,8 +21,9 @@ pub struct State {
 }
 
 impl Node {
-    /// Returns the traffic for which the node's routing must be checked. It is a copy, so that
-    /// large routing tables can be read without the node's lock and do not delay an ADD.
+    /// Returns the traffic for which the node's routing must be checked. The result is a copy, so
+    /// that large routing tables can be read without holding the node's lock, which would delay CNI
+    /// ADD calls.
     pub fn fast_traffic(&self) -> FastTraffic {
         self.steering.traffic.clone()
     }

@@ -51,8 +51,9 @@ impl Node {
             };
             self.in_lan.insert((lan.name.clone(), subnet));
             if lan.index != uplink.link.index && self.cluster.outside.contains_key(&subnet) {
-                // Use loose reverse-path filtering on both interfaces. Traffic between their pods
-                // arrives on one interface, while the replies leave through the other.
+                // Use loose reverse-path filtering on both the LAN's interface and the uplink.
+                // Traffic between pods on these two networks arrives on one interface, while the
+                // replies leave through the other.
                 let strict = [lan.name.as_str(), uplink.name()]
                     .into_iter()
                     .filter(|link| is_strict(link));
@@ -63,12 +64,13 @@ impl Node {
         Ok(())
     }
 
-    /// Prepares a request whose subnet may be shared with a LAN. It rejects an address that belongs
-    /// to a node or a router, and makes a routed pod use the interface whose network contains its
-    /// subnet.
+    /// Prepares the request for a pod whose subnet may also contain the hosts of a LAN. This does
+    /// two things:
+    /// - It rejects an address that belongs to a node, a server or a router.
+    /// - It makes a pod in routed mode use the interface whose network contains the pod's subnet.
     ///
     /// Returns true if the pod's subnet is allowed to overlap a network of the node. That is the
-    /// case if its vSwitch has settings for outside hosts.
+    /// case if the subnet's vSwitch has settings for outside hosts.
     pub(super) fn join_lan(&self, request: &mut Request) -> Result<bool, Error> {
         let subnets = Vec::from_iter(request.addresses.iter().map(|own| own.address.trunc()));
         let Some(outside) = subnets

@@ -29,8 +29,8 @@ impl Node {
     }
 
     pub(super) fn write_source_check(&mut self) -> Result<(), Error> {
-        // Leave the existing table alone if all running pods have lost their records. Their subnets
-        // are then known only from that table.
+        // Leave the existing table alone if the records of all running pods are lost. We could not
+        // rebuild it, because only that table still lists the pods' subnets.
         if self.has_unrecorded
             && self.requests().next().is_none()
             && self
@@ -104,8 +104,8 @@ impl Node {
             let bridges = Bridges::among(uplinks);
             wanted.chains.push(reused::chain(veths, &bridges));
         }
-        // Leave the existing table alone if a pod has lost its record and no known pod needs the
-        // table. The unknown pod may depend on any of its rules.
+        // A pod whose record is lost may depend on any rule in the existing table. So leave that
+        // table alone, unless a known pod needs it to be written.
         let must_stay = self.has_unrecorded && !requests.iter().any(|one| self.needs_table(one));
         let was_unknown = self.table.written().is_none();
         if !must_stay && !self.egress.is_unrecorded {
@@ -121,12 +121,14 @@ impl Node {
         Ok(())
     }
 
-    /// Records which pods must keep their source address. After the settings have changed or the
-    /// table was repaired, it also deletes the conntrack entries of datagram flows that another
-    /// program has translated.
+    /// Records which pods must keep their own source address.
     ///
-    /// This is skipped when only a pod was added. A new pod has no flows yet, and reading conntrack
-    /// would delay the announcement of its address.
+    /// Another program may already have translated the source of some of their datagram flows. So
+    /// after a change of settings or a repair of the table, this also deletes the conntrack entries
+    /// of those flows.
+    ///
+    /// The deletion is skipped if the only change is a new pod. That pod has no flows yet, and
+    /// reading conntrack would delay the announcement of its address.
     fn follow_own_sources(&mut self, current: OwnSources, was_unknown: bool) {
         let mut earlier = std::mem::replace(&mut self.own_sources, Arc::new(current));
         let applied = self.applied_outside.as_ref().map(|(settings, _)| settings);
@@ -152,8 +154,8 @@ impl Node {
         let routes = self.requests().flat_map(|request| &request.routes);
         let via_node = routes.filter(|route| route.via_node).map(|route| route.to);
         let services = self.cluster.services.iter().map(IpNet::trunc);
-        // Leave out single addresses. Such a route is for a node-local DNS cache, and not for a
-        // Service CIDR.
+        // Leave out routes to single addresses. Such a route leads to a node-local DNS cache, not
+        // to a Service CIDR.
         let services = services
             .chain(via_node)
             .filter(|cidr| cidr.prefix_len() < cidr.max_prefix_len());
@@ -176,14 +178,15 @@ impl Node {
         scope
     }
 
-    /// Returns the ranges of the pods that can reply to this node's pods directly, so that traffic
-    /// to them is not masqueraded.
+    /// Returns the address ranges of the pods that have a route back to this node's pods. Traffic
+    /// to these ranges does not need to be masqueraded.
     pub(super) fn peers(&self) -> PodRanges {
         let (cluster, named) = (&self.cluster, &self.settings.pod_cidrs);
         let mut peers = cluster.ranges.clone();
         if named.is_empty() && self.settings.overlay.is_none() {
-            // Without `--pod-cidr` or an overlay, keep only the subnets of this node's pods. Other
-            // nodes have routes only for the subnets of their own pods.
+            // Without `--pod-cidr` or an overlay, a node has routes only for the subnets of its own
+            // pods. So keep only the subnets of this node's pods, because pods in other subnets may
+            // have no route back.
             let own = self.requests().flat_map(|one| &one.addresses);
             let own = BTreeSet::from_iter(own.map(|one| one.address.trunc()));
             peers.exclusive.retain(|subnet| own.contains(subnet));
@@ -191,8 +194,8 @@ impl Node {
                 .pods
                 .retain(|pod| own.iter().any(|subnet| subnet.contains(pod)));
         }
-        // Leave out subnets that were added later and are behind a router, because they are not
-        // known to have a route back.
+        // Leave out subnets that were added later and are behind a router. We do not know whether
+        // their pods have a route back to ours.
         peers
             .exclusive
             .retain(|subnet| !cluster.off_link.contains(subnet));
@@ -208,9 +211,11 @@ impl Node {
         peers
     }
 
-    /// Applies a change of masquerading to running datagram flows, after the table has been
-    /// written. This is needed if the subnets' settings have changed, or if an address in a shared
-    /// LAN now belongs to a pod.
+    /// Makes running datagram flows follow a change in what is masqueraded, by deleting their
+    /// conntrack entries. Call this after the nftables table has been written.
+    ///
+    /// Masquerading changes if the subnets' settings change, or if a pod gets an address in a
+    /// subnet that also contains other hosts.
     fn follow_settings(&mut self, peers: PodRanges) {
         let current = &self.cluster.outside;
         let Some((earlier, known_pods)) = self
@@ -269,14 +274,14 @@ impl Node {
             self.requests()
                 .filter(|one| matches!(one.mode, Mode::Shared(_))),
         );
-        // A node with pods on shared ENIs belongs to a pool, so it has no routed or overlay pods to
-        // consider.
+        // A node that has pods on shared ENIs never has routed or overlay pods as well, so only the
+        // shared pods matter here.
         if !shared.is_empty() {
             return service_source::to_anywhere(&shared, &self.cluster.services);
         }
         let callers = Vec::from_iter(self.requests().filter(|one| self.keeps_source(one)));
-        // Routed pods that are not masqueraded also keep their address towards the other subnets of
-        // their CNI network, even those that `--pod-cidr` does not list.
+        // A routed pod that is not masqueraded also keeps its source address when it connects to
+        // other subnets of its CNI network. This includes subnets that `--pod-cidr` does not list.
         let routed = callers
             .iter()
             .filter(|one| one.mode == Mode::Routed && !self.masquerades(one));
@@ -291,9 +296,10 @@ impl Node {
         service_source::to_pods(&callers, peers, &self.cluster.services)
     }
 
-    /// Adds the chains that preserve source addresses between pods. If Berth runs beside another
-    /// CNI plugin, they are needed even on a node without Berth pods, because that plugin may have
-    /// pods here.
+    /// Adds the chains that keep traffic between pods from being masqueraded.
+    ///
+    /// If Berth runs beside another CNI plugin, these chains are needed even on a node without
+    /// Berth pods, because the other plugin may have pods here.
     fn add_peer_sources(&self, table: &mut Table, peers: &PodRanges) {
         let beside = &self.settings.beside_cidrs;
         if beside.is_empty() && !self.requests().any(|one| self.keeps_source(one)) {
@@ -310,9 +316,11 @@ impl Node {
         sources.add_to(table);
     }
 
-    /// Returns true if the pod needs NAT rules that preserve its source address. Plain routed pods
-    /// do not get them, because the rules enable connection tracking, which those pods otherwise do
-    /// not need.
+    /// Returns true if the pod needs NAT rules that preserve its source address.
+    ///
+    /// A pod in routed mode does not get them unless it uses masquerading, subnet settings or
+    /// NetworkPolicies. The rules would enable connection tracking, which such a pod does not
+    /// otherwise need.
     fn keeps_source(&self, request: &Request) -> bool {
         // Keep the rules for any subnet that has settings, even if masquerading is off. Connections
         // that were opened while it was on still need a NAT chain.
@@ -325,9 +333,10 @@ impl Node {
                 && (request.masquerade || has_settings || self.settings.policy.is_some())
     }
 
-    /// Returns the addresses on which host ports are open, or `None` for all local addresses. With
-    /// IPVS they must be listed explicitly. IPVS makes Service addresses local, so a host port 443
-    /// would otherwise capture every Service on that port.
+    /// Returns the addresses on which host ports are open, or `None` for all local addresses.
+    ///
+    /// If kube-proxy uses IPVS, the addresses must be listed explicitly, because IPVS makes every
+    /// Service address local. A host port 443 would otherwise capture every Service on port 443.
     fn port_addresses(&self) -> Option<BTreeSet<IpAddr>> {
         self.ipvs_link.map(|_| self.own_addresses().collect())
     }

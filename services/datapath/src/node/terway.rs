@@ -1,5 +1,6 @@
-//! Takes over the veths of running Terway pods, and removes Terway's routing rules and routes.
-//! Berth's own are installed first, so no packet is lost.
+//! Takes over running pods from Terway, Alibaba Cloud's CNI plugin. Berth adopts their veths, and
+//! removes Terway's routing rules and routes. It installs its own rules and routes first, so no
+//! packet is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -31,8 +32,8 @@ const VLAN_FILTERS: [(Side, u16); 3] = [
 pub fn terway_veths() -> Result<BTreeMap<IpAddr, (String, Mac)>, Error> {
     let mut kernel = Kernel::open()?;
     let links = kernel.links()?;
-    // Read Berth's routes as well as Terway's, because a veth that was already taken over has only
-    // Berth's.
+    // Read Berth's routes as well as Terway's, because a veth that was already taken over no longer
+    // has a route from Terway.
     let items = [kernel.items()?, Kernel::open_as(Protocol::Terway)?.items()?];
     let veths = items.into_iter().flatten().filter_map(|item| match item {
         Item::Route {
@@ -131,8 +132,8 @@ impl Node {
         request
             .ips()
             .try_for_each(|address| terway.remove_route(address, MAIN))?;
-        // Add Berth's routes again. Terway's IPv6 route had the same key as Berth's, so Berth's
-        // could not be added earlier.
+        // Add Berth's routes again. The IPv6 route could not be added earlier, because the kernel
+        // treated it as a duplicate of Terway's route.
         let mut planned = self.planned.get(&request.owner).into_iter().flatten();
         planned.try_for_each(|item| kernel.add(item))
     }

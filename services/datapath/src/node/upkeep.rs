@@ -16,8 +16,8 @@ use crate::pods::plan::{self, Items, NodeLinks};
 use crate::pods::survey;
 use crate::{Error, Outside, PodRanges};
 
-/// The attachments to which the ledger has bound addresses on this node. The value is true if the
-/// attachment is allowed to send.
+/// The attachments that have addresses on this node according to the servers. The value is true if
+/// the attachment is allowed to send from its addresses.
 pub type Held = BTreeMap<Owner, bool>;
 
 /// The cluster-wide subnet information that affects this node's pods.
@@ -46,9 +46,11 @@ impl Node {
         self.cluster = cluster;
     }
 
-    /// Runs one round of the periodic repair. `held` lists the attachments that the ledger has on
-    /// this node. It is `None` until the servers have reported them, and nothing is removed as an
-    /// orphan until then.
+    /// Runs one round of the periodic repair.
+    ///
+    /// `held` lists the attachments that have addresses on this node according to the servers. It
+    /// is `None` until the servers have reported them. Until then, leftover interfaces and routes
+    /// are not removed.
     pub fn keep_up(&mut self, held: Option<&Held>) -> Result<(), Error> {
         let kernel = &mut Kernel::open()?;
         let links = self.plan_all(kernel)?;
@@ -78,8 +80,8 @@ impl Node {
         let left = left.map(|one| one.owner.clone()).collect();
         let were_withdrawn = std::mem::replace(&mut self.withdrawn, left);
         self.fast_path.is_confirmed = held.is_some();
-        // Restore the nftables table before the interfaces' sysctls, because it blocks traffic that
-        // those sysctls would otherwise let in.
+        // Restore the nftables table before the interfaces' sysctls. The sysctl `route_localnet`
+        // would let a pod reach the node's loopback addresses unless the table blocks that.
         let written = self.restore_table().and(self.keep_up_fast_path(kernel));
         let present = kernel.items()?;
         wanted.extend(self.old_rules_in_use(&present));
@@ -103,8 +105,8 @@ impl Node {
         written
     }
 
-    /// Returns the kernel objects that an earlier release created for pods that are still running,
-    /// and that must now be removed.
+    /// Returns the outdated kernel objects that an earlier release created for pods that are still
+    /// running. They must now be removed.
     fn unwanted(&self) -> impl Iterator<Item = Item> {
         self.attachments().filter_map(|one| {
             plan::unwanted_gateway(one, self.links.get(&one.request.owner)?.veth.as_ref()?)
@@ -189,9 +191,11 @@ impl Node {
         }
     }
 
-    /// Deletes Berth's veths that appear neither in a record nor in the ledger. Returns false if a
-    /// pod is running whose record was lost. That pod's routes and rules cannot be distinguished
-    /// from orphaned ones, so none may be removed.
+    /// Deletes orphaned veths. These are veths that Berth created, but that neither the agent's
+    /// records nor the servers know of.
+    ///
+    /// Returns false if a pod is running whose record was lost. The caller must then not remove any
+    /// orphaned routes or rules, because they might belong to that pod.
     fn delete_orphans(&self, kernel: &mut Kernel, links: &[Link], held: &Held) -> bool {
         let recorded: BTreeSet<Mac> = self.attachments.keys().map(Owner::node_mac).collect();
         let is_recorded = |link: &Link| self.requests().any(|one| one.node_mac() == link.mac);

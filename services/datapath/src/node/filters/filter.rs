@@ -19,8 +19,8 @@ impl Filter {
         self.table.written().is_some()
     }
 
-    /// Returns true if this process has written the table or tried to. The table then has no rules
-    /// from an earlier process that must be preserved.
+    /// Returns true if this process has written the table, or has tried to. From then on, there is
+    /// no need to preserve the rules that an earlier agent process left in it.
     pub fn is_taken_over(&self) -> bool {
         self.is_taken_over
     }
@@ -47,9 +47,9 @@ impl Filter {
         } else if wanted.sets.is_empty()
             && let Ok(socket) = self.table.socket()
         {
-            // The last isolated pod is going away, which deletes the counting sets, so read them
-            // one last time. Ignore errors, because a failed read must not keep the old rules in
-            // place.
+            // The last isolated pod is going away, so this write deletes the sets that count denied
+            // packets. Read them one last time. Ignore errors, because a failed read must not keep
+            // the old rules in place.
             drop(self.counters.read(socket, &mut self.unread));
         }
         self.table.write(wanted)

@@ -21,8 +21,9 @@ impl Node {
         })
     }
 
-    /// Returns the isolated pods whose policy table was missing or changed when
-    /// [`Self::keep_up_filters`] last checked, before it rewrote the table.
+    /// Returns the pods whose NetworkPolicies were not being enforced at the last call to
+    /// [`Self::keep_up_filters`]. That call found their policy table missing or changed, and then
+    /// rewrote it.
     pub fn unfiltered_pods(&self) -> &[PolicyPod] {
         &self.filters.unfiltered
     }

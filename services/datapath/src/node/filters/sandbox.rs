@@ -22,8 +22,9 @@ pub struct SandboxFilter {
     /// The anti-spoofing table that the kernel has rejected, if any. It is stored so that the same
     /// table is not tried again.
     refused: Option<Table>,
-    /// The host-side name of the pod's extra veth to the node. It is set while the pod's new
-    /// Service connections are routed back through the pod and out of its ENI.
+    /// The host-side name of the pod's extra veth to the node. It is set only while the node routes
+    /// the pod's new Service connections back into the pod, so that they leave through the pod's
+    /// own ENI.
     detour_link: Option<String>,
 }
 
