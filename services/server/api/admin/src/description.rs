@@ -43,8 +43,8 @@ pub(super) fn decoded(text: &str) -> Decoded<Option<Description>> {
     optional_name("description", text.trim(), Description::new)
 }
 
-/// Returns the description of the claim with this name, or an empty string if it has none or no
-/// longer exists.
+/// Returns the description of the claim with this name. Returns an empty string if the claim has no
+/// description or no longer exists.
 pub(super) async fn of_claim(service: &AdminService, claim: &str) -> Result<String, Failure> {
     let Ok(claim) = decode::claim_name("claim", claim) else {
         return Ok(String::new());
