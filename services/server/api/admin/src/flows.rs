@@ -1,6 +1,6 @@
-//! The gRPC service for flows, which are the recorded connections of pods. Agents receive queries
-//! on a stream and send back their results. Administrators list flows, export them, or find the
-//! pods behind a source address.
+//! The gRPC service for flows, which are the recorded connections of pods. Each agent receives
+//! queries on a stream and sends back its results. Administrators use the service to list flows, or
+//! to find the pods behind a source address. Agents also use it to export their flows.
 
 pub(super) mod callers;
 mod export;
@@ -94,8 +94,9 @@ fn calling_node(caller: &Caller, said: &str) -> Result<NodeName, Failure> {
     Ok(node)
 }
 
-/// Runs these `ListHoldings` requests through all their pages, and returns who had each address and
-/// when. Includes the pods of other network plugins. Also returns the gaps in the history.
+/// Runs these `ListHoldings` requests and reads all their pages. Returns who had each address and
+/// when, including the pods of other network plugins. Also returns the periods that the history
+/// does not cover.
 async fn holders(
     service: &AdminService,
     caller: &Caller,

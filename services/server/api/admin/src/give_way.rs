@@ -1,5 +1,5 @@
-//! Deletes claims that block the creation or deletion of a Kubernetes object (an IPClaim or
-//! IPClaimTemplate). The claims' pods keep their addresses until their sandboxes end.
+//! Deletes claims that are in the way when a user creates or deletes an IPClaim or IPClaimTemplate
+//! object in Kubernetes. The pods of those claims keep their addresses until their sandboxes end.
 
 use super::{AdminService, claim, pool};
 use berth_domain::Ledger;
@@ -33,8 +33,9 @@ pub(super) struct Declaration {
     pub created_wall_ms: u64,
 }
 
-/// Deletes the claim that a pod created because it started before its IPClaim was applied, so that
-/// the IPClaim can now reserve its address.
+/// Makes room for a new IPClaim object. If the pod started before its IPClaim was applied, Berth
+/// has already created a claim for the pod. This deletes that claim, so that the IPClaim can
+/// reserve the address.
 pub(super) async fn to_declared(
     service: &AdminService,
     caller: &Caller,
@@ -49,8 +50,9 @@ pub(super) async fn to_declared(
     end(service, caller, change, claims).await
 }
 
-/// Deletes the claim of a deleted IPClaim, if the pod that uses it is terminating. Returns `None`
-/// if no such IPClaim is being deleted.
+/// Deletes the claim of an IPClaim object that is being deleted, even though a terminating pod
+/// still uses the claim. Returns `None` if no IPClaim of this name is being deleted, or if no pod
+/// uses the claim.
 pub(super) async fn to_deleted_claim(
     service: &AdminService,
     caller: &Caller,
@@ -73,9 +75,11 @@ pub(super) async fn to_deleted_claim(
     end(service, caller, change, claims).await
 }
 
-/// Deletes the claim with this ID, which a generated IPClaim represented, but never a newer claim
-/// of the same name. Refuses while the claim's pod still exists and is not terminating, even if it
-/// currently has no sandbox.
+/// Deletes the claim with this ID, after the IPClaim object that was generated for it has been
+/// deleted. Using the ID protects a newer claim with the same name.
+///
+/// Refuses while the claim's pod exists and is not terminating, even if that pod currently has no
+/// sandbox.
 pub(super) async fn once_unused(
     service: &AdminService,
     caller: &Caller,
@@ -133,8 +137,8 @@ pub(super) async fn once_unused(
     service.propose_end(caller, change, command).await
 }
 
-/// Deletes the claims of a deleted IPClaimTemplate that are still in use, provided that all their
-/// pods are terminating.
+/// Deletes the claims of an IPClaimTemplate object that is being deleted, even though pods still
+/// use them. Fails unless all these pods are terminating.
 pub(super) async fn to_deleted_template(
     service: &AdminService,
     caller: &Caller,
@@ -161,9 +165,11 @@ pub(super) async fn to_deleted_template(
     end(service, caller, change, terminating(service, slots).await?).await
 }
 
-/// Returns those of the named claims that a pod is using, and fails unless all these pods are
-/// terminating. The object's deletion must not wait for terminating pods, because a `helm install`
-/// in the meantime would lose its new object when that deletion completes.
+/// Returns the named claims that are in use by a pod. Fails unless all these pods are terminating.
+///
+/// The caller deletes the claims without waiting for the pods to end, so that the Kubernetes object
+/// disappears quickly. If it lingered, a `helm install` could apply the object again in the
+/// meantime, and then lose it when the deletion completes.
 async fn terminating(
     service: &AdminService,
     names: impl FnOnce(&Ledger) -> Vec<ClaimName> + Send + 'static,
@@ -180,8 +186,8 @@ async fn terminating(
             continue;
         };
         let fact = reads.facts().last_of(&row.key.cluster, &row.pod);
-        // Do not count a pod on an unreachable node as about to end. Fencing can recover an address
-        // from a dead node only while it has a claim.
+        // A terminating pod on an unreachable node may not end soon, so keep its claim. Berth can
+        // only recover an address from a dead node while the address has a claim.
         let ends_soon = fact
             .is_some_and(|fact| fact.is_terminating && !reads.facts().is_unreachable(&fact.node));
         if !(may_end && ends_soon) {
@@ -230,8 +236,10 @@ fn needs_restart(claim: &Claim, pod: &PodIdentity) -> Failure {
     })
 }
 
-/// Returns the error that asks the user to scale the workload down. Restarting the pod is not
-/// enough, because the next pod of an older claim does not wait for the IPClaim to be applied.
+/// Returns the error that asks the user to scale the workload down.
+///
+/// Restarting the pod would not be enough. The pod's annotation has an older claim on the address,
+/// and the next pod would use that claim without waiting for the IPClaim.
 fn needs_stop(claim: &Claim, pod: &PodIdentity) -> Failure {
     Failure::Refused(Refusal::InUse {
         what: "claim",
@@ -251,9 +259,9 @@ fn holder<'a>(ledger: &'a Ledger, claim: &Claim) -> Option<&'a Arc<Allocation>> 
 }
 
 impl Declaration {
-    /// Returns the existing claim that this IPClaim replaces, if there is one. That is either a
-    /// recently created claim of the same name, or the claim that its pod created by requesting the
-    /// same address in an annotation.
+    /// Returns the existing claim that this IPClaim replaces, if there is one. There are two kinds:
+    /// - A claim with the same name that was created recently.
+    /// - A claim that Berth created because a pod's annotation requested the same address.
     fn replaces(&self, ledger: &Ledger) -> Result<Option<Arc<Claim>>, Failure> {
         let Some(claim) = ledger.claim_named(&self.name) else {
             return self.annotated(ledger);
@@ -267,9 +275,11 @@ impl Declaration {
         self.checked(ledger, claim).map(Some)
     }
 
-    /// Returns the claim that a pod's annotation has created for an address that this IPClaim
-    /// requests. An IPClaim for that pod can take the address over while the pod runs. An IPClaim
-    /// for a key has to wait until the sandbox has ended.
+    /// Looks for a claim that Berth created because a pod's annotation requested one of this
+    /// IPClaim's addresses.
+    ///
+    /// If this IPClaim is for that same pod, it can take over the address while the pod runs. If it
+    /// is for a key instead of a pod, it has to wait until the pod's sandbox has ended.
     fn annotated(&self, ledger: &Ledger) -> Result<Option<Arc<Claim>>, Failure> {
         let singles = self.ranges.iter().filter(|range| range.first == range.last);
         let found = singles
@@ -293,8 +303,9 @@ impl Declaration {
         }
     }
 
-    /// Checks that this IPClaim can replace `claim`. Common mistakes, such as a wrong or taken
-    /// address, are refused here so that the pod does not lose its claim for nothing.
+    /// Checks that this IPClaim can replace `claim`, before `claim` is deleted. Common mistakes,
+    /// such as a wrong or taken address, are refused here. Otherwise the pod would lose its claim
+    /// and get no new one.
     fn checked(&self, ledger: &Ledger, claim: &Arc<Claim>) -> Result<Arc<Claim>, Failure> {
         let ids = pool::ids(ledger, &self.vswitches)?;
         let vswitches = ids.iter().filter_map(|id| ledger.vswitch(*id));
@@ -309,8 +320,9 @@ impl Declaration {
                 return Err(refusal.into());
             }
         }
-        // On a vSwitch with lease fencing, a running pod must be restarted. An agent only renews
-        // the leases of static addresses, so it would cut the pod off once its claim is gone.
+        // If the vSwitch uses the fencing mode `lease`, a running pod must be restarted. The agent
+        // only renews the leases of addresses that have a claim, so it would cut the pod off once
+        // the claim is deleted.
         let has_lease = ledger
             .vswitch(claim.vswitch)
             .is_some_and(|row| row.lease.is_on);

@@ -51,8 +51,8 @@ pub(super) async fn list(
     for name in names {
         let lower = name.in_lower_case();
         if let Some(subject) = question.recorded(&name).await? {
-            // Report events outside the period only for pods and claims. The events of a node or
-            // vSwitch reveal little about when its pods ran.
+            // Only look for events outside the period for pods and claims. The events of a node or
+            // vSwitch say little about when its pods ran.
             if matches!(name.kind, Kind::Pod | Kind::Claim) {
                 hints.extend(question.events_outside(&subject, &name.text).await?);
             }
@@ -158,8 +158,9 @@ struct Question<'a> {
 }
 
 impl Question<'_> {
-    /// Returns a hint for each part of the period that the history does not cover. Gaps caused by
-    /// the retention limit are left out, because every reply already reports them.
+    /// Returns a hint for each part of the period that the history does not cover. Skips the time
+    /// for which events were deleted because of their age, because every reply already reports
+    /// that.
     async fn gaps(&self) -> Result<Vec<String>, Failure> {
         let asked = v1::ListHoldingsRequest {
             from_wall_ms: self.request.from_wall_ms,
@@ -189,8 +190,9 @@ impl Question<'_> {
         Ok(first.map(|_| subject))
     }
 
-    /// If the subject has no event in the requested period, returns a hint with the times of its
-    /// nearest events before and after. These help the user to notice a wrong day or time zone.
+    /// Returns a hint if the `subject` (such as a pod or an address) has no event in the requested
+    /// period. The hint gives the times of its nearest events before and after the period, which
+    /// helps the user notice a wrong day or time zone.
     async fn events_outside(
         &self,
         subject: &Subject,

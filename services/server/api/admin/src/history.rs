@@ -43,8 +43,8 @@ pub(super) async fn list(
             (ledger.revision(), node.map(|node| node.id))
         })
         .await?;
-    // Reject a page token from a future revision, except in a stale read. There, this replica may
-    // simply be behind the one that issued the token.
+    // Reject a page token whose revision is newer than the ledger's. Accept it in a stale read,
+    // where this replica may simply be behind the one that issued the token.
     if query.after > revision && !request.page_token.is_empty() && !request.stale {
         let why = "was not issued by this cluster; restart the listing without it";
         return Err(decode::invalid("page_token", why).into());
@@ -63,8 +63,8 @@ pub(super) async fn list(
         || !conditions.is_empty()
         || !request.namespace.is_empty();
     let tagged = tagged(service, &query.subject, &selection, revision).await?;
-    // Read the largest possible page. Filters on conditions and holders can only be applied after
-    // the events are formatted, and they may drop most events.
+    // Read the largest possible page, because filters may drop most of its events. Field conditions
+    // and name patterns can only be applied after the events are read and formatted.
     if !conditions.is_empty() || holders.is_some() && tagged.is_none() {
         query.limit = Query::LIMIT_MAX;
     }
@@ -131,8 +131,9 @@ pub(super) async fn list(
     })
 }
 
-/// For a query without a subject, returns one that finds the selected events through the history's
-/// index. Returns `None` if the index cannot help.
+/// Tries to speed up a query that covers all events but filters them by workload, namespace or
+/// vSwitch. Returns a subject that finds these events through the history's index, or `None` if the
+/// index cannot help.
 async fn tagged(
     service: &AdminService,
     subject: &Subject,
@@ -209,8 +210,9 @@ pub(super) async fn who_has(
 ) -> Result<v1::WhoHasResponse, Failure> {
     let mut answer = state(service, &request).await?;
     holdings::add_possible_holders(service, &request, &mut answer).await?;
-    // Also check whether the address belongs to a node or an egress claim, and list the pods behind
-    // it. A node's address is either outside all subnets, or excluded or foreign in one.
+    // The address may be a source address that many pods share, because it belongs to a node or an
+    // egress claim. If so, list those pods. A node's address is either outside all subnets, or has
+    // the state excluded or foreign.
     let others = [
         v1::AddressState::Unspecified,
         v1::AddressState::Excluded,
@@ -291,8 +293,8 @@ pub(super) async fn state(
             )
         })
         .await?;
-    // While a cloud job moves a static address, the address's state only names the job, so look up
-    // its claim separately.
+    // While a static address is being moved between ENIs, its state names only the cloud job that
+    // moves it. So look up its claim separately.
     if [v1::AddressState::Reserved, v1::AddressState::Releasing].contains(&state) {
         claim = holdings::claim_at(service, address, at.unwrap_or_else(now_wall_ms)).await?;
     }

@@ -77,8 +77,9 @@ impl Selection {
             && !self.hides_bookkeeping
     }
 
-    /// Returns keys of the history's index, such that every matching event has at least one of
-    /// them. Returns `None` unless the filter names a workload, namespace or vSwitch.
+    /// Returns the keys under which to look up the matching events in the history's index. Every
+    /// matching event has at least one of these keys. Returns `None` unless the filter names a
+    /// workload, namespace or vSwitch.
     pub fn tags(&self, vswitches: &BTreeMap<VSwitchId, VSwitchName>) -> Option<Vec<Vec<u8>>> {
         let holders = self.holders.as_ref();
         let mut query = holders.map_or_else(Query::default, |holders| holders.query.clone());
@@ -122,8 +123,9 @@ fn namespace_of(change: &Change) -> Option<&Namespace> {
 }
 
 /// Returns true if the event was caused by `by`, which may be a full identity, a role or a name.
-/// Also checks berthctl's default reason text, because without TLS every caller is "local" and only
-/// that text names the person.
+///
+/// Also looks for the name in the default reason that berthctl sends. Without TLS every caller is
+/// "local", so only that text names the person.
 fn is_by(by: &str, principal: &str, reason: &str) -> bool {
     let (role, name) = principal.split_once('/').unwrap_or((principal, principal));
     let user = reason.strip_prefix("berthctl by ").unwrap_or(principal);
@@ -140,8 +142,8 @@ type Field = for<'a> fn(&'a v1::EventGroup, &'a v1::RowChange) -> &'a str;
 
 struct Condition {
     field: Field,
-    /// True if the history's word search covers this field, so that the condition can also narrow
-    /// that search.
+    /// True if the history's full-text search covers this field. The condition's text can then be
+    /// added to the search words, which makes the query faster.
     has_words: bool,
     is_negated: bool,
     is_part: bool,

@@ -1,5 +1,6 @@
-//! Finds the pods that may have made a connection whose source was the address of a node or of an
-//! egress claim. `berthctl enrich`, `berthctl whohas` and the console all use this.
+//! Finds the pods that may have made a connection, when its source address is shared by many pods.
+//! Such an address belongs to a node that masquerades its pods, or to an egress claim.
+//! `berthctl enrich`, `berthctl whohas` and the console all use this.
 
 use super::port_blocks::PortBlocks;
 use super::{AdminService, RECORDS_MAX, holders, of_addresses};
@@ -28,21 +29,23 @@ const SIGHTINGS_MAX: usize = 1_000;
 const PEERS_MAX: usize = 8;
 /// The largest time margin that a request may allow around each sighting: 31 days.
 const MARGIN_MS_MAX: u64 = 31 * 24 * 3_600_000;
-/// The time margin around a sighting that `berthctl whohas` uses. It equals the default margin of
-/// `berthctl enrich`.
+/// `berthctl whohas` searches this far before and after the time at which an address was seen. It
+/// equals the default margin of `berthctl enrich`.
 const USUAL_MARGIN_MS: u64 = 2_000;
 /// The maximum number of nodes that are queried at the same time for one request.
 const CONCURRENT_NODES: usize = 16;
 
-/// The data collected about one node. `selectors` maps the index of each sighting to the index of
-/// its selector in the flow query sent to the node.
+/// The data collected about one node.
+///
+/// The flow query sent to the node has one selector for each sighting (an address seen at some
+/// time). `selectors` maps a sighting's index in the request to its selector's index in that query.
 struct Asked {
     view: NodeView,
     selectors: HashMap<usize, usize>,
 }
 
-/// Returns the node that had an address at the requested time, together with the pods that it
-/// masqueraded. Returns `None` if no node had the address.
+/// Finds the pods that were using a node's or an egress claim's address as their source address at
+/// the requested time. Returns `None` if there are none.
 pub(crate) async fn at(
     service: &AdminService,
     caller: &Caller,
@@ -175,8 +178,9 @@ fn sightings(request: &v1::ListCallersRequest) -> Decoded<Vec<Sighting>> {
     request.sightings.iter().map(sighting).collect()
 }
 
-/// Reads from the history which pods ran on a node, and queries its agent for the flows that match
-/// the sightings. `places` are the indexes of the sightings that concern this node.
+/// Collects what is needed to tell which of a node's pods made some connections. Reads from the
+/// history which pods ran on the node, and asks its agent for the matching flows. `places` are the
+/// indexes of the `sightings` that concern this node.
 async fn ask(
     service: &AdminService,
     caller: &Caller,
@@ -227,9 +231,11 @@ async fn ask(
     Ok(Asked { view, selectors })
 }
 
-/// Returns the vSwitches whose pods this node did not masquerade, both at `wall_ms` and now. The
-/// history does not record the setting in the node's CNI configuration, so the node's latest report
-/// about its current pods is used instead.
+/// Returns the vSwitches whose pods this node does not masquerade now, and did not masquerade at
+/// `wall_ms` either.
+///
+/// A vSwitch may leave masquerading to the node's CNI configuration, which the history does not
+/// record. In that case, uses the node's latest report about its current pods.
 async fn unmasqueraded(
     service: &AdminService,
     node: &str,

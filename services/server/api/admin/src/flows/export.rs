@@ -7,8 +7,9 @@ use berthd_api::grpc::principal::Caller;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 
-/// The maximum age of the flows that a node may export. A node could forge flow records to find out
-/// which pod had an address, so it gets no pod names from earlier times.
+/// The maximum age of the flows that a node may export. Exported flows get pod names, so a node
+/// could forge flow records to find out which pod had an address. This limits how far back it can
+/// look.
 const AGE_MAX_MS: u64 = 86_400_000;
 /// The interval between a node's exports is this value times the number of nodes. All nodes
 /// together then export at most 20 times per second.

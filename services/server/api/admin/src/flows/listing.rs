@@ -26,14 +26,13 @@ const USUAL_PERIOD_MS: u64 = 3_600_000;
 /// The total number of aggregated flow records that one query requests, divided evenly among the
 /// nodes. Each node may still return at least `RECORDS_MIN`.
 const ALL_RECORDS_MAX: usize = 400_000;
-/// The smallest limit on the number of flow records that one node is given, however many nodes
-/// there are.
+/// Each node may return at least this many flow records for a query, however many nodes there are.
 const RECORDS_MIN: usize = 100;
 /// The maximum number of address ranges in the filter that is sent to every node. With more ranges,
 /// the nodes get no address filter, and the leader filters their replies.
 const SPANS_MAX: usize = 1_000;
-/// The maximum number of recording gaps that are checked for whether the node had pods at the time.
-/// Each check costs a history query.
+/// A node may report gaps in its recording of flows. A gap only matters if the node had pods at the
+/// time. Checking that costs a history query, so at most this many gaps are checked.
 const CHECKED_GAPS_MAX: usize = 50;
 /// The maximum encoded size of the flows in one reply. It leaves room below the 4 MiB that gRPC
 /// clients accept.
@@ -43,8 +42,8 @@ const ANSWER_BYTES_MAX: usize = 3 << 20;
 struct Nodes {
     /// The nodes that still exist and can be queried, each with its addresses.
     present: BTreeMap<String, Vec<IpAddr>>,
-    /// One gap for each node that has since been removed, and whose flow records are therefore
-    /// lost.
+    /// One entry for each node that has been removed since. Its flow records are lost, so the
+    /// result has a gap.
     removed: Vec<v1::FlowGap>,
 }
 
@@ -139,8 +138,8 @@ async fn nodes(service: &AdminService, request: &v1::ListFlowsRequest) -> Result
         .history()
         .former_nodes(period, revision)
         .await?;
-    // Skip a removed node if a new node has the same name, because that node reports by itself
-    // which times it has no records for.
+    // Skip a removed node if a new node has the same name. The new node's agent already reports the
+    // times for which it has no records.
     former.retain(|name, _| {
         !present.contains_key(name.as_str())
             && only
@@ -195,8 +194,8 @@ fn query(request: &v1::ListFlowsRequest, wanted: &Wanted, nodes: &Nodes) -> Deco
         Wanted::Addresses(ranges) => ranges.clone(),
         Wanted::Pods(pods) => pods.addresses().map(single).collect(),
     };
-    // When listing denied connections, also match the nodes' addresses. A connection from a
-    // masqueraded pod is denied under its node's address.
+    // When listing denied connections, also match the nodes' addresses. If a masqueraded pod's
+    // connection is denied, the destination records the node's address as the source.
     if request.denied && !ends.is_empty() {
         ends.extend(nodes.present.values().flatten().copied().map(single));
     }
@@ -225,9 +224,11 @@ fn query(request: &v1::ListFlowsRequest, wanted: &Wanted, nodes: &Nodes) -> Deco
     })
 }
 
-/// Builds a follow-up query for connections that one node masqueraded on the way to another node's
-/// pod. The two nodes record different source addresses, so the first query's filter may have
-/// matched only one side. Returns the nodes involved, and a query that matches both sides.
+/// Builds a follow-up query for masqueraded connections between pods on different nodes.
+///
+/// The source node records the pod's address, while the destination node records the source node's
+/// address. So the first query's filter may have matched the record on only one of the two nodes.
+/// Returns the nodes involved, and a query that matches both records.
 fn across_nat(
     answers: &[NodeFlows],
     known: &Holders,
@@ -284,9 +285,11 @@ fn across_nat(
     })
 }
 
-/// Sends the flow query to the nodes, and looks up who had the addresses in their replies. Agents
-/// do not know other nodes' pods, so one aggregated record may span a change of an address's pod.
-/// Such a node is queried again, with the times at which to split its records.
+/// Sends the flow query to the nodes, and looks up which pods had the addresses in their replies.
+///
+/// An agent merges similar connections into one record, and does not know the pods of other nodes.
+/// So a record may cover a time when an address passed from one pod to another. That agent is then
+/// queried again, with the times at which to split its records.
 async fn ask(
     service: &AdminService,
     caller: &Caller,
@@ -358,8 +361,8 @@ fn ends(answers: &[NodeFlows]) -> Vec<v1::AddressPeriod> {
     periods.collect()
 }
 
-/// Removes the recording gaps during which the node had no pods, such as the time before it joined
-/// the cluster.
+/// Filters the periods for which nodes have no flow records. Drops each period in which the node
+/// had no pods anyway, such as the time before it joined the cluster.
 async fn with_pods(
     service: &AdminService,
     caller: &Caller,

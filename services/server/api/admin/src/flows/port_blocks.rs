@@ -13,13 +13,13 @@ use berthd_watch::flows::holders::Holders;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// The egress port blocks that nodes have had, for each of the source addresses that a request asks
-/// about.
+/// For each source address in a request, the blocks of source ports that nodes have had. Only the
+/// addresses of egress claims have such blocks.
 pub(super) struct PortBlocks(BTreeMap<IpAddr, Vec<HeldBlock>>);
 
 pub(super) struct HeldBlock {
-    /// The egress claim's record for the address, with the node and the period replaced by those of
-    /// this port block.
+    /// Says which egress claim had the address. Its node and period are set to those of this port
+    /// block.
     pub holding: v1::Holding,
     ports: PortRange,
 }
@@ -40,8 +40,9 @@ impl HeldBlock {
 }
 
 impl PortBlocks {
-    /// Reads the port blocks for the addresses in `sightings` (each an address seen at some time).
-    /// `owners` must list who had those addresses, and is used to find their egress claims.
+    /// Reads from the history the port blocks for the addresses in `sightings`. A sighting is an
+    /// address that was seen at some time. `owners` must list who had those addresses, and is used
+    /// to find their egress claims.
     pub async fn read(
         service: &AdminService,
         owners: &Holders,
@@ -95,9 +96,10 @@ impl PortBlocks {
     }
 }
 
-/// Returns which nodes had which port blocks of an egress claim during `period`, by replaying the
-/// claim's history events. The first event after the period's start also provides the state before
-/// it.
+/// Returns which nodes had which port blocks of an egress claim during `period`.
+///
+/// Replays the claim's history events from the start of the period. Each event includes the claim's
+/// previous state, so earlier events need not be read.
 async fn tenures(
     service: &AdminService,
     name: ClaimName,
@@ -146,8 +148,9 @@ async fn tenures(
     Ok(all)
 }
 
-/// Updates the periods in `all` with the state that the claim has had since `since_ms`. Ends the
-/// periods of port blocks that are gone, and starts new ones for added blocks.
+/// Updates the periods in `all`, given that the claim has been in the state `claim` since
+/// `since_ms`. Ends the period of each port block that is gone, and starts a period for each new
+/// one.
 fn follow(all: &mut Vec<Tenure>, claim: Option<&Claim>, address: IpAddr, since_ms: u64) {
     let claim = claim.filter(|claim| claim.addresses.contains(&address));
     let blocks = claim

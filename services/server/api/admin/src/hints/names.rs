@@ -89,8 +89,8 @@ impl Name {
     /// does.
     pub fn check(&self, ledger: &Ledger) -> Option<String> {
         let parts: Vec<_> = self.text.rsplit('/').map(Pattern::new).collect();
-        // `ListHistory` compares the names of these kinds exactly, so treat a difference in letter
-        // case as a mistake.
+        // `ListHistory` matches the names of pods, claims, vSwitches and ENIs exactly. For these,
+        // treat a difference in letter case as a mistake.
         let is_exact =
             self.subject().is_some() && self.kind != Kind::Node && !self.text.contains(['*', '?']);
         let typed = last_part(&self.text).replace(['*', '?', '^', '$'], "");
