@@ -20,8 +20,9 @@ pub(super) fn trace_id() -> [u8; 16] {
     id
 }
 
-/// Returns true if the event is a step of an import. Its cause is checked as well as its trace ID,
-/// because callers can choose their trace IDs and could otherwise hide any event.
+/// Returns true if the event is a step of an import. Checks the event's cause as well as its trace
+/// ID. Callers choose their own trace IDs, so they could otherwise hide any event inside an
+/// import's summary.
 fn is_step(group: &EventGroup) -> bool {
     let causes = [
         "create-vswitch",
@@ -51,9 +52,11 @@ pub(super) struct Summary {
     claims: BTreeSet<ClaimId>,
 }
 
-/// Reduces each import in the page to a single event, and returns the imports' summaries keyed by
-/// the revisions of those events. If the page ends in the middle of an import, reads the rest of it
-/// too and moves `last` to its end.
+/// Replaces the events of each import in the page with a single event. Returns a summary of each
+/// import, keyed by the revision of its remaining event.
+///
+/// If the page ends in the middle of an import, also reads the rest of that import, and moves
+/// `last` to its end.
 pub(super) async fn fold(
     history: &Reader,
     query: Query,

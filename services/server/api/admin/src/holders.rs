@@ -120,8 +120,8 @@ fn range(request: &v1::ListHoldersRequest) -> Decoded<AddressRange> {
     Ok(AddressRange { first, ..whole })
 }
 
-/// Returns the vSwitches as they were at the time `wall_ms`, by undoing all later changes from the
-/// history in `rows`.
+/// Returns the vSwitches as they were at the time `wall_ms`. Starts from the current ones in
+/// `rows`, and undoes all later changes that the history records.
 pub(super) async fn rewind(
     service: &AdminService,
     mut rows: Rows,
@@ -183,9 +183,11 @@ fn lost(then: &Rows, now: &Rows, range: AddressRange) -> Vec<String> {
     sentences
 }
 
-/// Returns the addresses and excluded ranges within `range` that may not be free, lowest first, up
-/// to one more than a page. If `is_past` is true, addresses that are free now are included, because
-/// they may have been in use then.
+/// Returns the addresses and excluded ranges within `range` that may not be free, lowest first.
+/// Returns at most one entry more than fits on a page.
+///
+/// If `is_past` is true, the query is about an earlier time. Addresses that are free now are then
+/// included too, because they may have been in use.
 fn entries(rows: &Rows, phases: &Phases, range: AddressRange, is_past: bool) -> Vec<AddressRange> {
     let mut excluded = Vec::new();
     for row in rows.values() {
@@ -203,8 +205,8 @@ fn entries(rows: &Rows, phases: &Phases, range: AddressRange, is_past: bool) -> 
         .filter(|(_, phase)| is_past || !matches!(phase, Phase::Free | Phase::NeverUsed))
         .filter(|(at, _)| !excluded.iter().any(|one| one.contains(address(*at))))
         .map(|(at, _)| AddressRange::of(at, at))
-        // Filter by the range again, because IPv4 and IPv6 addresses are numbered in the same
-        // space, so the numeric span can include the other family.
+        // Filter by the range again. IPv4 and IPv6 addresses are mapped to the same numbers, so the
+        // span of numbers can include addresses of the other family.
         .filter(|one| one.overlaps(&range));
     let clipped = excluded.iter().map(|one| AddressRange {
         first: one.first.max(range.first),

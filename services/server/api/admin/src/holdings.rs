@@ -52,8 +52,9 @@ pub(super) async fn claim_at(
     Ok(likely.unwrap_or_default().claim)
 }
 
-/// Adds to the reply the other pods and claims that may have had the address at the requested time.
-/// There are only such candidates if a server's clock was wrong around that time.
+/// Adds to the reply any other pods and claims that may have had the address at the requested time.
+/// This only happens if a server's clock was wrong around that time, so that the recorded times are
+/// uncertain.
 pub(super) async fn add_possible_holders(
     service: &AdminService,
     request: &v1::WhoHasRequest,
@@ -312,9 +313,11 @@ fn patterns<const N: usize>(field: &'static str, text: &str, form: &str) -> Deco
     Ok(patterns)
 }
 
-/// Removes the kind from a workload name of the form `[NAMESPACE/][KIND/]NAME`. If there are only
-/// two parts, the first is a namespace unless it looks like a controller kind that kubectl accepts.
-/// Plurals count as namespaces, because "jobs" is a common namespace name.
+/// Removes the kind from a workload name of the form `[NAMESPACE/][KIND/]NAME`.
+///
+/// A name with only two parts is ambiguous. Its first part counts as a kind if it looks like a
+/// controller kind that kubectl accepts, and as a namespace otherwise. Plurals count as namespaces,
+/// because "jobs" is a common namespace name.
 pub(super) fn without_kind(workload: &str) -> String {
     const KINDS: &str = "cj cloneset cronjob daemonset deploy deployment ds job rc replicaset replicationcontroller rollout rs statefulset sts virtualmachineinstance vmi";
     let is_kind = |text: &str| {

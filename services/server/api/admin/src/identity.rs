@@ -17,8 +17,9 @@ pub(super) async fn revoke(
     request: v1::RevokeIdentityRequest,
 ) -> Result<v1::CallerIdentity, Failure> {
     let (target, serial) = (target(&request.name)?, serial(&request.serial)?);
-    // Revocation only works if the server requires client certificates. Members are an exception,
-    // because the port for traffic between servers uses its own certificates.
+    // Revoking an identity only has an effect if the server requires client certificates. The
+    // identities of other servers (members) are an exception, because the port for traffic between
+    // servers has its own certificates.
     if caller.certificate.is_none() && target.role != Role::Member {
         let reason = "cannot be revoked, because this server does not require client certificates; set berthd's options tls_client_* first";
         return Err(invalid("name", reason).into());

@@ -30,9 +30,9 @@ impl Mask {
     }
 }
 
-/// Applies a request's update mask: copies every listed field that the mask does not name from the
-/// existing object `$there` into the request. If the object does not exist yet, the request is left
-/// as it is.
+/// Completes a partial update. For each listed field that the request's update mask does not name,
+/// copies the value from the existing object `$there` into the request. If the object does not
+/// exist yet, the request is left as it is.
 macro_rules! fill_up {
     ($request:ident, $there:expr, [$($field:ident),* $(,)?]) => {
         if let Some(mask) = $request.update_mask.take() {

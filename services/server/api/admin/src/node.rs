@@ -70,9 +70,10 @@ pub(super) async fn register(
     made.map_err(Failure::after_it_was_done)
 }
 
-/// Returns the identity to register the node with. If the request gives none, or just the node's
-/// name in any spelling, an existing node keeps its identity and a new one is identified by its
-/// name.
+/// Returns the identity to register the node with. This is normally the one in the request.
+///
+/// The request may give no identity, or just repeat the node's name. An existing node then keeps
+/// its identity, and a new node uses its name as its identity.
 async fn identity(
     service: &AdminService,
     request: &v1::RegisterNodeRequest,
@@ -125,8 +126,8 @@ pub(super) async fn remove(
     service.propose_end(caller, change, command).await
 }
 
-/// Adds the node's addresses as Kubernetes reports them. The ledger only has a node's addresses if
-/// other nodes route pod traffic to it.
+/// Adds the addresses that Kubernetes reports for the node. The ledger may lack them, because it
+/// only stores a node's addresses if other nodes route pod traffic to that node.
 fn add_reported_addresses(service: &AdminService, node: &mut v1::Node) {
     let name = NodeName::said(&node.name);
     for address in name
@@ -220,9 +221,9 @@ async fn pool(
 /// The identity, instance type and pool that a node is to be registered with.
 type Wanted = (NodeIdentity, InstanceType, Option<NodePoolId>);
 
-/// Returns the stored capacity if the node is already registered with this instance type and pool.
-/// Registering it again must not apply today's limits, because it was accepted under the rules of
-/// that time.
+/// Returns the node's stored capacity if it is already registered with this instance type and pool.
+/// Such a node was accepted under the limits that applied then, so registering it again must not
+/// check it against the current ones.
 fn joined(ledger: &Ledger, (identity, instance_type, pool): &Wanted) -> Option<Capacity> {
     let known = ledger.node_identified(identity)?;
     let is_same = known.instance_type == *instance_type && known.pool == *pool;

@@ -123,8 +123,8 @@ pub(super) async fn set_network_ranges(
     note(service, (caller, request.change), vswitch, ranges).await
 }
 
-/// Parses a tag key. Variants such as `warnAt` or `warn_at` become `warn-at`, the only key that
-/// Berth interprets, so that they are not stored as tags without effect.
+/// Parses a tag key. Berth gives a meaning to one key, `warn-at`. Misspellings such as `warnAt` or
+/// `warn_at` are corrected to it, because they would otherwise be stored as tags without effect.
 fn key(field: &'static str, text: &str) -> Decoded<TagKey> {
     let is_threshold = text
         .trim()

@@ -28,8 +28,9 @@ pub(super) async fn list(
         let mut found = Vec::new();
         for (cluster, shown) in facts.pod_ips(wants) {
             let mut one = holding(&cluster, &shown);
-            // Start the period no earlier than the end of the address's previous one. A pod can be
-            // older than its address, which another pod may have used in the meantime.
+            // The period starts at the pod's creation, but the pod may have got this address later,
+            // after another pod used it. So don't let the period start before the address's
+            // previous period ended.
             let last_end = last_ends.insert((cluster, shown.address), one.until_wall_ms);
             one.from_wall_ms = one.from_wall_ms.max(last_end.unwrap_or(0));
             let is_in_period = query

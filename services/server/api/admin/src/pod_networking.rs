@@ -224,8 +224,8 @@ pub(super) fn command(request: &v1::SetPodNetworkingRequest) -> Decoded<SetPodNe
     })
 }
 
-/// Returns true if selectors are given but all of them are empty, so that they match every pod, and
-/// `match_all` does not confirm this.
+/// Returns true if the rule would select every pod without the user having confirmed that with
+/// `match_all`. This happens when selectors are given but all of them are empty.
 fn is_empty(selector: &PodSelector) -> bool {
     let given = || [&selector.pods, &selector.namespaces].into_iter().flatten();
     let mut all = given();

@@ -95,8 +95,8 @@ fn unlimited(text: &str) -> Decoded<Quota> {
     })
 }
 
-/// Parses a namespace name strictly, because a limit for a name that no Kubernetes namespace can
-/// have would silently do nothing.
+/// Parses a namespace name, and rejects any that Kubernetes would not allow. A limit for such a
+/// name would silently have no effect.
 pub(super) fn namespace_name(field: &'static str, text: &str) -> Decoded<Namespace> {
     let is_allowed = |letter: char| matches!(letter, 'a'..='z' | '0'..='9' | '-');
     if text.is_empty() || !text.chars().all(is_allowed) {

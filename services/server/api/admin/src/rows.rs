@@ -21,8 +21,9 @@ use berthd_replica::history::blocking;
 use std::sync::Arc;
 pub(super) use trial::Trial;
 
-/// How many times an import is attempted. A pod may take an address between the trial run and the
-/// commit. The next trial then reports the affected row, or chooses another address.
+/// The maximum number of attempts at an import. An attempt fails if a pod takes one of its
+/// addresses between the trial run and the commit. The next trial run then reports the affected
+/// row, or chooses another address.
 const TRIES: u32 = 3;
 
 pub(super) async fn import(

@@ -20,8 +20,9 @@ use std::sync::Arc;
 /// The maximum number of example pods that are listed along with the counts.
 const NAMED_MAX: usize = 5;
 
-/// Counts the pods that a PodNetworking rule selects, and those it actually applies to because no
-/// other rule takes precedence. Returns `None` if this replica has no report of the pods.
+/// Counts the pods that a PodNetworking rule selects. Also counts how many of them the rule really
+/// applies to, since another rule may take precedence. Returns `None` if this replica has no report
+/// of the pods.
 pub(super) async fn reach(
     service: &AdminService,
     ledger: Ledger,

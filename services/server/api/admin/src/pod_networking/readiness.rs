@@ -7,9 +7,11 @@ use berthd_leader::scheduling::{self, Needs, never_served};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 
-/// Returns the rules with a reason added to each one whose pods no node can serve. If `with_pods`
-/// is true, pending pods are checked too. That only works on the leader, and only for rules that
-/// are already stored.
+/// Checks whether any node can serve the pods of each rule, and adds the reason to the rule if none
+/// can.
+///
+/// If `with_pods` is true, also checks the rule's pending pods. That only works on the leader, and
+/// only for rules that are already stored.
 pub(super) async fn judge(
     service: &AdminService,
     ledger: Ledger,
@@ -47,8 +49,9 @@ pub(super) async fn judge(
     .await
 }
 
-/// Adds a warning if one of a new rule's security groups does not exist in the cloud. The periodic
-/// comparison with the cloud would take a minute or two to find a mistyped group.
+/// Adds a warning if one of a new rule's security groups does not exist in the cloud. This catches
+/// a mistyped group at once. The periodic comparison with the cloud would take a minute or two to
+/// find it.
 pub(super) async fn check_groups(service: &AdminService, rule: &mut v1::PodNetworking) {
     if rule.unservable.is_empty()
         && !rule.security_groups.is_empty()
