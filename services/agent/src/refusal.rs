@@ -1,5 +1,6 @@
-//! Builds the errors that the agent returns to the CNI plugin. A refusal from the servers is passed
-//! on unchanged, and other failures are converted into refusals.
+//! Builds the errors that the agent returns to the CNI plugin. They all have the type `Refusal`. An
+//! error from the servers already has that type and is passed on unchanged. Other failures are
+//! converted.
 
 use berth_client::Error;
 use berth_proto::v1::{Refusal, RefusalCode};
@@ -15,8 +16,9 @@ pub fn refusal(code: RefusalCode, message: impl Into<String>) -> Box<Refusal> {
     })
 }
 
-/// Converts a failed call to the servers into a refusal for the plugin. Failures without a usable
-/// refusal become `Unavailable`, which the plugin retries until its own deadline.
+/// Converts a failed call to the servers into an error for the CNI plugin. If the servers gave a
+/// specific reason, it is passed on. Any other failure becomes `Unavailable`, which the plugin
+/// retries until its own deadline.
 pub fn of_error(error: Error) -> Box<Refusal> {
     match error {
         Error::Refused(refusal)

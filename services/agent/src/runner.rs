@@ -1,5 +1,6 @@
-//! Runs all reconcilers. It starts their rounds, spaces them out, retries failures, and reports the
-//! problems that they find.
+//! Runs all reconcilers, the background tasks that keep the kernel's state correct. Each run of a
+//! reconciler is called a round. This module starts the rounds, spaces them out, retries failures,
+//! and reports the problems that they find.
 //!
 //! Each round runs on its own blocking thread, so a slow reconciler does not delay the others.
 
@@ -18,11 +19,11 @@ use tracing::warn;
 
 use crate::mutex::Mutex;
 
-/// The default time between a reconciler's periodic rounds. A failed round without an interval is
-/// also retried after this time.
+/// The default time between a reconciler's periodic rounds. If a reconciler has no periodic rounds,
+/// a failed round is also retried after this time.
 pub const USUAL_INTERVAL: Duration = Duration::from_secs(5);
-/// The minimum pause between a round and one that is triggered by a change on the host. Changes
-/// during the pause are handled together.
+/// After a round, a reconciler waits at least this long before it reacts to changes in the host's
+/// network. All changes during that pause are handled in one round.
 const REST_MIN: Duration = Duration::from_millis(20);
 /// How long a reconciler must fail continuously before that is reported as
 /// [`Reason::AgentTaskFailing`].
@@ -135,8 +136,8 @@ impl Reconciler {
         self
     }
 
-    /// Triggers a round when the host's network changes in the given topic. The round waits until
-    /// the pause after the previous one is over.
+    /// Makes the reconciler run a round whenever the part of the host's network named by `topic`
+    /// changes. If another round has just ended, the new one starts after a short pause.
     pub fn on_host(mut self, topic: Topic) -> Self {
         self.topic = Some(topic);
         self

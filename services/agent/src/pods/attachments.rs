@@ -1,6 +1,8 @@
-//! The in-memory table of the node's attachments, with one record for each. It consists of the list
-//! that the servers sent when the session opened, plus the ADDs and DELs since. This module does no
-//! I/O.
+//! The in-memory table of the node's attachments. An attachment is one interface of one sandbox,
+//! and has one record in the table.
+//!
+//! The table starts from the list that the servers send when the session opens. Each later ADD and
+//! DEL updates it. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,8 +13,9 @@ use berth_proto::v1::{AllocateResponse, CollectRequest, NodeAllocation};
 use super::record::{Allocation, Key, Record};
 use super::sandbox::Sandbox;
 
-/// A list of attachments whose allocations have ended. Each has the generation of the ended
-/// allocation, so that a newer one is not affected.
+/// A list of attachments whose allocations have ended. Each entry also has the generation number of
+/// the allocation that ended. If the attachment has received a new allocation since, the number
+/// differs, and the new allocation is left alone.
 pub type Ended = Vec<(Key, u64)>;
 
 /// The table of the node's attachments. It lets the agent handle CHECK and DEL without a server.
@@ -21,8 +24,9 @@ pub struct Attachments {
     records: BTreeMap<Key, Record>,
     /// The attachments that have changed since they were last written to disk.
     unsaved: BTreeSet<Key>,
-    /// The attachments that changed while a request for the servers' list was in flight, and so are
-    /// newer than that list. `None` if no such request is in flight.
+    /// The attachments that changed while we were waiting for the servers' list of allocations. Our
+    /// records of these attachments are newer than that list. `None` if we are not waiting for a
+    /// list.
     changed: Option<BTreeSet<Key>>,
     is_synced: bool,
     is_exhaustive: bool,
@@ -46,20 +50,20 @@ impl Attachments {
     }
 
     /// Returns true if the servers have sent this node's allocations since the agent started. Until
-    /// then, the ledger may have allocations that this table lacks.
+    /// then, the servers may know of allocations that this table lacks.
     pub fn is_synced(&self) -> bool {
         self.is_synced
     }
 
     /// Returns true if the servers have ever sent this node's allocations, in this run or an
-    /// earlier one. Only then can the agent assure a restored cluster that the node has no other
-    /// pods.
+    /// earlier one. Only then is the table known to be complete. The agent relies on that when it
+    /// reports its pods to servers that were restored from a backup.
     pub fn is_exhaustive(&self) -> bool {
         self.is_exhaustive
     }
 
-    /// Returns true if an earlier run of the agent recorded this sandbox, and so may have left a
-    /// closed fence in it.
+    /// Returns true if an earlier run of the agent recorded this sandbox. That run may have left
+    /// nftables rules in the sandbox that block its address.
     pub fn is_inherited(&self, sandbox: &Sandbox) -> bool {
         self.inherited.contains(sandbox)
     }
@@ -112,14 +116,15 @@ impl Attachments {
         }
     }
 
-    /// Returns the response to an ADD that the agent served by itself, as long as that ADD has not
-    /// been reported to the servers.
+    /// Returns the stored response if the agent served this attachment's ADD without the servers.
+    /// Returns `None` once that ADD has been reported to them.
     pub fn offline_response(&self, key: &Key) -> Option<AllocateResponse> {
         self.get(key)?.offline_response.clone()
     }
 
-    /// Records that an ADD that the agent served by itself has been reported to the servers.
-    /// `generation` is the one that they assigned, or `None` if they refused the allocation.
+    /// Records that the servers have now been told of an ADD that the agent served without them.
+    /// `generation` is the number that the servers gave the allocation, or `None` if they refused
+    /// it.
     pub fn delivered(&mut self, key: &Key, invoked_at_ms: u64, generation: Option<u64>) {
         self.edit(key, |record| {
             let allocation = record.allocation.as_mut();
@@ -134,9 +139,10 @@ impl Attachments {
         });
     }
 
-    /// Returns the attachments that a DEL with this key applies to. If no key matches exactly, it
-    /// matches by container and interface, because the network may have been renamed since the ADD.
-    /// The servers match in the same way.
+    /// Returns the attachments that a DEL with this key applies to.
+    ///
+    /// If no key matches exactly, the network may have been renamed since the ADD. We then match by
+    /// container and interface only, as the servers do.
     pub fn matching(&self, key: &Key) -> Vec<Key> {
         let keys = self.iter().map(|(known, _)| known);
         let keys: Vec<Key> = keys.filter(|known| key.may_be(known)).cloned().collect();
@@ -146,8 +152,11 @@ impl Attachments {
         }
     }
 
-    /// Returns the allocations that a GC releases: those in its network that it does not list as
-    /// valid, and whose ADD did not start after the GC.
+    /// Returns the allocations that a CNI GC releases. An allocation is released if all of these
+    /// hold:
+    /// - it is in the GC's network,
+    /// - the GC does not list it as valid,
+    /// - its ADD did not start after the GC.
     pub fn stale(&self, collect: &CollectRequest) -> Ended {
         let valid: BTreeSet<(&str, &str)> = collect
             .valid
@@ -166,15 +175,16 @@ impl Attachments {
         self.binds(|_, one| generations.contains(&one.generation))
     }
 
-    /// Returns the generations of the allocations that have a fence.
+    /// Returns the generation numbers of the allocations whose static address is blocked when the
+    /// node's lease expires.
     pub fn fenced_generations(&self) -> Vec<u64> {
         let fenced = self.iter().filter(|(_, one)| one.is_fenced());
         fenced.map(|(_, one)| one.generation).collect()
     }
 
-    /// Returns this node's allocations of these addresses that are older than `generation`, which
-    /// the servers must therefore have ended. This happens only to static addresses, which can move
-    /// without a DEL.
+    /// Finds older allocations of these addresses on this node, which the allocation numbered
+    /// `generation` has replaced. The servers must already have ended them. Only static addresses
+    /// can have such allocations, because they can move to a new pod without a DEL.
     pub fn superseded_by(&self, addresses: &[IpAddr], generation: u64) -> Ended {
         self.binds(|_, one| one.generation < generation && one.has_one_of(addresses))
     }
@@ -199,15 +209,17 @@ impl Attachments {
         self.copies(|one| one.sandbox.is_some())
     }
 
-    /// Starts tracking changes, so that they are not overwritten by an older list from the servers.
-    /// Call this before requesting that list.
+    /// Starts tracking which attachments change. Call this before requesting the servers' list of
+    /// allocations, so that the list does not overwrite changes that are newer than it.
     pub fn expect_list(&mut self) {
         self.changed = Some(BTreeSet::new());
     }
 
     /// Replaces the allocations with the servers' list, except where the agent's own record is
-    /// newer. That is the case if the attachment changed since the list was requested, or if
-    /// `is_pending` reports a queued request that affects the ADD with the given start time.
+    /// newer. Our record is newer in two cases:
+    /// - The attachment has changed since the list was requested.
+    /// - A request for the attachment is still queued for the servers. `is_pending` checks that,
+    ///   given the attachment's key and the start time of its ADD.
     pub fn apply_list(&mut self, list: &[NodeAllocation], is_pending: impl Fn(&Key, u64) -> bool) {
         let changed = self.changed.take().unwrap_or_default();
         let is_newer = |key: &Key, at_ms| changed.contains(key) || is_pending(key, at_ms);
@@ -286,8 +298,8 @@ impl Attachments {
         if self.is_synced {
             self.inherited.retain(&exists);
         }
-        // Keep the sandboxes of an earlier run until the servers' list has arrived, because it may
-        // contain an allocation for one of them.
+        // Keep the sandboxes that an earlier run recorded until the servers' list of allocations
+        // has arrived. That list may contain an allocation for one of them.
         let inherited = &self.inherited;
         self.records.retain(|_, record| {
             record

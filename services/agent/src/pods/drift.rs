@@ -18,15 +18,17 @@ use crate::pods::inventory::Inventory;
 use crate::pods::record::{Allocation, Key};
 use crate::pods::sandbox::Standing;
 
-/// How long a difference must last before it is reported. This ignores an address that a plugin
-/// removes just before its DEL. Every namespace is read again within this time.
+/// How long a pod's actual addresses must differ from its allocated ones before that is reported.
+/// The delay hides harmless cases, such as a plugin that removes an address just before its DEL. It
+/// is also long enough for every namespace to be read again.
 const LASTS_MS: u64 = 17_000;
 /// How long another main plugin may take to configure an allocated address, before the address is
 /// reported as missing.
 const SET_UP_WITHIN_MS: u64 = 300_000;
-/// The maximum size of the address differences in one session renewal. It must fit a difference for
-/// every pod on a full node, because only the servers can filter out pods whose runtime takes over
-/// their addresses.
+/// The maximum size of the list of mismatched addresses in one session renewal.
+///
+/// The list must have room for every pod on a full node. Some runtimes take over their pods'
+/// addresses, so all of those pods look mismatched. Only the servers can filter them out.
 const REPORT_BYTES_MAX: usize = 20 * 1024;
 /// The maximum number of unexpected addresses that are reported for one interface.
 const OTHERS_MAX: usize = 4;
@@ -37,7 +39,8 @@ pub struct Drift(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     lasting: Vec<Difference>,
-    /// Maps each current difference to the time (in ms since boot) from which it is reported.
+    /// For each attachment whose addresses currently differ from its allocation, the time (in ms
+    /// since boot) at which we start to report that.
     due_ms: BTreeMap<Key, u64>,
 }
 
@@ -84,8 +87,9 @@ impl Difference {
         is_one.then_some(difference)
     }
 
-    /// Returns how long this difference must last before it is reported. Returns `None` if it is
-    /// expected, because the pod has no such kernel interface, as with a device that DPDK drives.
+    /// Returns how long this mismatch must last before it is reported. Returns `None` if the
+    /// mismatch is normal, because the pod has no kernel interface with that name. An example is a
+    /// device that DPDK drives.
     fn patience_ms(&self, was_set_up: bool, links: &[String]) -> Option<u64> {
         if was_set_up || !self.others.is_empty() {
             return Some(LASTS_MS);
@@ -128,8 +132,8 @@ impl State {
                 lasting.push(one);
             }
         }
-        // Put missing addresses first, and the most recent first among them, in case the report
-        // cannot hold all differences.
+        // Sort by importance, because the report may not have room for all differences. Differences
+        // with missing addresses come first, and among those the most recent.
         lasting.sort_by_key(|one| (one.missing.is_empty(), Reverse(self.due_ms.get(&one.key))));
         std::mem::replace(&mut self.lasting, lasting) != self.lasting
     }
@@ -156,8 +160,8 @@ impl Drift {
                 continue;
             };
             if let Some(addresses) = links.get(&key.owner()) {
-                // Compare with the interface's addresses, because it may use only one of the
-                // allocated IP families.
+                // Expect only the addresses that Berth configured on the interface. The allocation
+                // may have more, because the interface may use only one of its IP families.
                 one.addresses.clone_from(addresses);
                 one.was_set_up = true;
             }

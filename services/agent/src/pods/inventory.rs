@@ -19,11 +19,11 @@ const READ_EVERY_MS: u64 = 15_000;
 /// How long a new namespace, or one whose records have changed, is reread on every refresh. Plugins
 /// may still be configuring it during this time.
 const SETTLES_MS: u64 = 4_000;
-/// The number of container namespaces without a Berth attachment that each refresh rereads, in
+/// Each refresh rereads this many namespaces of containers that do not use Berth, taking them in
 /// rotation.
 const FOREIGN_PER_REFRESH: usize = 4;
-/// The maximum number of unallocated addresses reported for one namespace. A pod with NET_ADMIN can
-/// add any number of them.
+/// The maximum number of addresses to report for one namespace, among those that Berth did not
+/// allocate. A pod with NET_ADMIN can add any number of such addresses.
 const FOREIGN_ADDRESSES_MAX: usize = 32;
 /// The maximum number of the host's own addresses to report. It is high because a node may have
 /// many virtual IPs.
@@ -32,8 +32,8 @@ const HOST_ADDRESSES_MAX: usize = 256;
 /// KubeVirt and Docker, and kube-proxy's IPVS interface.
 const INTERNAL_PREFIXES: [&str; 3] = ["k6t-", "docker0", "kube-ipvs"];
 
-/// Maps the inode of each network namespace to its attachments. The allocation is `None` if it has
-/// ended.
+/// Maps the inode number of each network namespace to the attachments in it. An attachment's
+/// allocation is `None` if that allocation has ended.
 pub type Records = BTreeMap<u64, Vec<(Key, Sandbox, Option<Allocation>)>>;
 
 #[derive(Debug, Default)]
@@ -116,8 +116,9 @@ impl Inventory {
         }
         let (mounted, hidden): (Vec<_>, Vec<_>) =
             namespaces::of_runtimes().partition(Result::is_ok);
-        // Report that the mounts are hidden from the agent only if no namespace is mounted at all.
-        // A single plain file may just be left over from a crashed runtime.
+        // A plain file in place of a mounted namespace suggests that the agent cannot see the
+        // host's mounts. Report that only if no namespace is mounted at all, because a single such
+        // file may be left over from a crashed runtime.
         let outcome = hidden
             .into_iter()
             .next()
@@ -198,8 +199,9 @@ impl Inventory {
 }
 
 impl Entry {
-    /// Returns true if the namespace belongs to another node or runtime that shares this kernel.
-    /// Its links lead to some other namespace, and not to this node's.
+    /// Returns true if the namespace belongs to another node or runtime that shares this kernel. We
+    /// recognize such a namespace by its links, which lead to some other namespace instead of this
+    /// node's.
     fn is_nested(&self) -> bool {
         let wiring = &self.contents.wiring;
         self.attachments.is_empty() && wiring.leads_elsewhere && !wiring.leads_to_node

@@ -22,7 +22,8 @@ pub struct Contents {
     pub id: u64,
     pub standing: Standing,
     pub wiring: Wiring,
-    /// The interfaces that have a fence, out of those that the caller asked to check.
+    /// The interfaces whose traffic is filtered by Berth's fencing rules. Only the interfaces that
+    /// the caller listed are checked.
     pub fenced: Vec<String>,
 }
 
@@ -104,8 +105,9 @@ pub fn by_node_link() -> io::Result<BTreeMap<u32, Sandbox>> {
     Ok(found)
 }
 
-/// Reads the addresses in all network namespaces. Fails unless the agent can certainly see every
-/// namespace, because an address that is missing here may be freed.
+/// Returns the addresses in all network namespaces on the machine. Fails if the agent cannot be
+/// sure that it sees every namespace. An incomplete result would be dangerous, because an address
+/// that is missing from it may be freed.
 pub fn all_addresses() -> io::Result<BTreeSet<IpAddr>> {
     if !has_runtime() {
         return Err(io::Error::other(format!(

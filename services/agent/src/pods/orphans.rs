@@ -1,6 +1,8 @@
-//! Checks suspected orphans: allocations whose pod no longer exists in Kubernetes. The agent has no
-//! namespace path for one that `berth-cni` made without it, so it counts such a sandbox as gone if
-//! no namespace on the node has its addresses.
+//! Checks suspected orphans, which are allocations whose pod no longer exists in Kubernetes.
+//!
+//! If `berth-cni` made such an allocation without the agent, the agent does not know the sandbox's
+//! network namespace. It then counts the sandbox as gone if no namespace on the node has its
+//! addresses, and its container has no running process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -47,9 +49,10 @@ impl Orphans {
         is_news
     }
 
-    /// Returns the suspected orphans whose sandbox is certainly gone. Skips those for which
-    /// `is_placed` is true, because their namespace is known and checked directly. Blocks the
-    /// thread.
+    /// Returns the suspected orphans whose sandbox is certainly gone. Blocks the thread.
+    ///
+    /// `is_placed` returns true if the agent knows an attachment's network namespace. Those
+    /// attachments are skipped, because the caller checks their namespace directly.
     pub fn gone(&self, is_placed: impl Fn(&Key) -> bool) -> Vec<AbsentSandbox> {
         let mut orphans = self.0.lock().clone();
         orphans.retain(|key, suspect| !is_placed(key) && !suspect.addresses.is_empty());

@@ -13,7 +13,8 @@ use super::sandbox::Sandbox;
 
 /// The fencing mode in which the node blocks a static address when its session is not renewed.
 pub const LEASE: &str = "lease";
-/// The fencing mode in which the cloud ensures that only one node can use an address.
+/// The fencing mode for cloud networks. The cloud itself ensures that only one node can use an
+/// address, so the agent does not need to block anything.
 pub const CLOUD: &str = "cloud";
 
 /// Identifies an attachment: one interface of one sandbox in one CNI network.
@@ -27,20 +28,20 @@ pub struct Key {
     pub interface: String,
 }
 
-/// The agent's record of one attachment. Its allocation, sandbox and interface can each outlive the
-/// others.
+/// The agent's record of one attachment (one interface of one sandbox). The allocation, the sandbox
+/// and the interface are all optional, because each can outlive the others.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Record {
     pub allocation: Option<Allocation>,
-    /// The sandbox, kept after its allocation has ended. It may still contain a closed fence, which
-    /// a later ADD in the same sandbox must remove.
+    /// The sandbox, kept after its allocation has ended. It may still contain nftables rules that
+    /// block the old address. A later ADD in the same sandbox must remove those rules.
     pub former_sandbox: Option<Sandbox>,
-    /// The record of the interface that Berth created. For an exclusive ENI, it is kept until the
-    /// ENI is back in the host's namespace.
+    /// The record of the interface that Berth created. If the pod had a cloud network interface
+    /// (ENI) to itself, this record is kept until that ENI is back in the host's namespace.
     pub link: Option<Link>,
 }
 
-/// The addresses that the ledger has allocated to an attachment.
+/// The addresses that the servers have allocated to one interface of a sandbox.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Allocation {
     /// The number that the servers gave this allocation, which is higher for a later one. It is 0
@@ -48,13 +49,15 @@ pub struct Allocation {
     pub generation: u64,
     /// The allocated addresses, IPv4 first.
     pub addresses: Vec<IpAddr>,
-    /// The name of the claim that owns the addresses. Empty if they are not static.
+    /// The name of the claim, the reservation that makes these addresses static. Empty if they are
+    /// not static.
     pub claim: String,
-    /// The address's handover number from the ADD's response, which grows each time a static
-    /// address moves. It is used until the route stream has the same number, and is not saved to
-    /// disk.
+    /// A counter that grows each time a static address moves to a new pod, as given in the response
+    /// to the ADD. It is needed only until a route update brings the same number, so it is not
+    /// saved to disk.
     pub handover: u32,
-    /// True if the vSwitch uses the fencing mode "lease".
+    /// True if the address's vSwitch (subnet) uses the fencing mode "lease". In that mode, the node
+    /// blocks a static address when its session is not renewed.
     pub lease: bool,
     pub pod: Option<PodIdentity>,
     /// The ID of the ENI that carries the addresses. Empty if there is none, or if it is unknown.
@@ -66,8 +69,9 @@ pub struct Allocation {
     pub was_set_up: bool,
     /// The time at which the ADD started, in ms since boot.
     pub invoked_at_ms: u64,
-    /// The response that the agent produced without the servers, kept until the ADD has been
-    /// reported to them. It is saved in the outbox, not with this record.
+    /// The response to the ADD, if the agent served it without the servers. It is kept until the
+    /// ADD has been reported to them. On disk, it is saved in the queue of requests for the
+    /// servers, not with this record.
     pub offline_response: Option<AllocateResponse>,
 }
 
@@ -109,8 +113,9 @@ impl Key {
         self.container_id == owner.container_id && self.interface == owner.interface
     }
 
-    /// Returns the key for an interface record. The record lacks the cluster's name, so that is
-    /// taken from a matching key in `known`, or else left empty.
+    /// Builds the key under which to store the record of a pod's interface. That record lacks the
+    /// cluster's name. So we reuse a matching key from `known` if there is one, and otherwise leave
+    /// the name empty.
     pub fn of_link<'a>(link: &Link, mut known: impl Iterator<Item = &'a Self>) -> Self {
         let (owner, network) = (&link.request.owner, &link.request.network);
         let fitting = known.find(|key| key.is_of(owner) && key.network == *network);

@@ -48,9 +48,11 @@ pub fn ip(storage: SockaddrStorage) -> Option<IpAddr> {
 }
 
 impl Sandbox {
-    /// Identifies the network namespace at this path. Fails if the path is anything else, as
-    /// happens when the runtime's mounts are not visible to the agent. Otherwise the removal of a
-    /// plain file would be mistaken for the end of a sandbox.
+    /// Identifies the network namespace at this path.
+    ///
+    /// Fails if the path is not a namespace. For example, it is a plain file if the agent cannot
+    /// see the runtime's mounts. If we accepted such a file, we would later mistake its removal for
+    /// the end of the sandbox.
     pub fn at(path: &str) -> io::Result<Self> {
         if rustix::fs::statfs(path)?.f_type != NSFS_MAGIC {
             return Err(io::Error::other(format!(
@@ -69,8 +71,8 @@ impl Sandbox {
     /// Returns true if the namespace is gone: it is not at its path, and no process uses it. A
     /// missing path alone does not prove that the pod has ended.
     ///
-    /// The kernel reuses inode numbers, so a namespace with the same number counts as this one only
-    /// if it has one of the pod's addresses.
+    /// The kernel reuses inode numbers. So if a process uses a namespace with the same number, we
+    /// also check that it has one of the pod's addresses.
     pub fn is_gone(&self, addresses: &[IpAddr]) -> io::Result<bool> {
         if self.is_at_its_path() {
             return Ok(false);

@@ -19,14 +19,13 @@ use crate::journal::Journal;
 use crate::mutex::Mutex;
 use format::{Contents, Header};
 
-/// The journal's file name. Older agents read their sandboxes from the same file, so they can still
-/// renew every fence after a rollback.
+/// The journal's file name. Older agents read their sandboxes from the same file. So after a
+/// rollback, they can still find the pods whose static addresses need lease renewals.
 const JOURNAL: &str = "sandboxes";
-/// The name of an empty folder whose existence shows that the agent has created a pod interface.
-/// Older agents interpret it in the same way.
+/// The name of an empty folder that serves as a marker. If it exists, the agent has created a pod
+/// interface on this node. Older agents interpret it in the same way.
 const LINKS: &str = "links";
-/// The number of appended entries after which the journal is compacted. They take up about a
-/// megabyte.
+/// The journal is compacted after this many entries have been appended, which is about a megabyte.
 const ENTRIES_MAX: usize = 2_048;
 
 /// The table of attachments, and the journal that saves it. Always lock `file` before

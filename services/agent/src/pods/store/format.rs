@@ -88,9 +88,10 @@ impl Contents {
         contents
     }
 
-    /// Drops the records of an earlier boot, whose allocations and interfaces are gone. If an older
-    /// agent has written to the file, the sandboxes are kept, because it may have added some in the
-    /// current boot.
+    /// Drops the records of an earlier boot, whose allocations and interfaces are gone.
+    ///
+    /// If an older agent has written to the file, the sandboxes are kept. That agent does not
+    /// update the file's boot ID, so some of its sandboxes may be from the current boot.
     pub fn forget_boot(&mut self) {
         if !self.has_old_entries {
             self.records.clear();

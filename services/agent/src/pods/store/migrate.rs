@@ -1,8 +1,9 @@
 //! Migrates the state folder of an older agent, which kept allocations in `living`, sandboxes in
 //! `sandboxes`, and interfaces in `links/BOOT/*.json`.
 //!
-//! The store first replaces its journal, then removes `living`, and then the interface files. If
-//! the agent crashes before `living` is removed, the migration runs again with the same result.
+//! The migration first writes the new journal, then removes `living`, and then removes the
+//! interface files. If the agent crashes before `living` is removed, the migration runs again with
+//! the same result.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -40,8 +41,8 @@ pub fn is_needed(state_dir: &Path, journal: &Contents) -> bool {
 pub fn read(state_dir: &Path, boot_id: &str, mut contents: Contents) -> io::Result<Contents> {
     let living = living(state_dir, boot_id)?;
     contents.header.is_exhaustive = living.is_some();
-    // Drop the journal's own allocations. They date from before a rollback, and the older agent has
-    // served ADDs and DELs since.
+    // Drop the allocations that are already in the journal, because they are outdated. They were
+    // written before a rollback, and the older agent has served ADDs and DELs since.
     for (key, record) in &mut contents.records {
         record.release();
         record
@@ -77,9 +78,10 @@ pub fn read(state_dir: &Path, boot_id: &str, mut contents: Contents) -> io::Resu
     Ok(contents)
 }
 
-/// Removes the older agent's files. Call this only after the journal has been written. A leftover
-/// `living` file would go stale, and after a rollback the older agent would report its content to a
-/// restored cluster.
+/// Removes the older agent's files. Call this only after the new journal has been written.
+///
+/// The file `living` must not be left behind, because nothing would update it. After a rollback,
+/// the older agent could then report an outdated list of pods to the servers.
 pub fn remove_old_files(state_dir: &Path) -> io::Result<()> {
     let living = state_dir.join(LIVING);
     if living.exists() {
