@@ -1,5 +1,5 @@
 //! Scans the node's network namespaces for addresses, and sends the result with session renewals.
-//! The leader compares it with the ledger to find conflicts and leaks.
+//! The servers' leader compares the result with its allocations, to find conflicts and leaks.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -30,12 +30,12 @@ const AGE_MAX_MS: u64 = 2_500;
 /// The maximum size of a session renewal. Older servers refuse one larger than 64 KiB, which would
 /// end the session.
 const RENEWAL_BYTES_MAX: usize = 63 * 1024;
-/// How long a network's first ADD waits for the leader to receive a scan of the node. After that,
-/// the ADD continues anyway.
+/// Before the first ADD for a CNI network, the agent scans the node for addresses and sends the
+/// result to the leader. This is the longest that the ADD waits for that. It then continues anyway.
 const COMPARED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Scans the node's network namespaces for addresses in the background. Only a network's first ADD
-/// ever waits for a scan.
+/// Scans the node's network namespaces for addresses in the background. ADDs do not wait for a
+/// scan, except for the first ADD in each CNI network.
 pub struct Scanner {
     pods: &'static Pods,
     session: &'static Session,
@@ -69,8 +69,9 @@ impl Scanner {
         }
     }
 
-    /// Returns the latest scan for a session renewal, or `None` if no scan is due. The scan is
-    /// shortened to fit next to the renewal's `other_bytes`.
+    /// Returns the latest scan to send with a session renewal, or `None` if no scan is due.
+    /// `other_bytes` is the size of the rest of the renewal. The scan is shortened if the total
+    /// would be too large.
     pub fn for_renewal(&self, other_bytes: usize) -> Option<AddressScan> {
         let (mut latest, now_ms) = (self.latest.lock(), boot_time_ms());
         latest.is_missed = now_ms > latest.ended_ms + AGE_MAX_MS;
@@ -103,9 +104,9 @@ impl Scanner {
         }
     }
 
-    /// Before a network's first ADD, scans the node and reports any unknown addresses to the
-    /// leader. Another IPAM plugin may have served the network until now, and the leader must not
-    /// assign addresses that its pods still use.
+    /// Scans the node before the first ADD in a CNI network, and reports any unknown addresses to
+    /// the leader. Another IPAM plugin may have served this network until now. The leader must not
+    /// assign addresses that the old plugin's pods still use.
     pub async fn before_add(&'static self, network: &str, deadline: Instant) {
         if self.networks.lock().contains(network) {
             return;
@@ -136,8 +137,10 @@ impl Scanner {
     }
 
     /// Scans now, and returns the addresses in the node's containers that have no recorded
-    /// allocation. Returns `None` if it found none but could not see all namespaces. Blocks the
-    /// thread.
+    /// allocation. Blocks the thread.
+    ///
+    /// Returns `None` if the result is inconclusive: no such address was found, but some namespaces
+    /// could not be read.
     pub fn unrecorded(&self) -> Option<BTreeSet<IpAddr>> {
         self.scan(true);
         let latest = self.latest.lock();
@@ -151,8 +154,9 @@ impl Scanner {
         (is_sure || !found.is_empty()).then_some(found)
     }
 
-    /// Determines whether the node has no running Berth sandboxes, which is then sent with each
-    /// call to the servers. If in doubt, the node counts as not empty. Blocks the thread.
+    /// Checks whether the node is empty, which means that it has no running Berth sandbox. The
+    /// result is sent with each call to the servers. If in doubt, the node counts as not empty.
+    /// Blocks the thread.
     pub fn update_emptiness(&self) {
         let attachments = self.pods.attachments();
         let held = Vec::from_iter(attachments.iter().map(|(_, one)| one.clone()));

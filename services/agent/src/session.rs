@@ -28,14 +28,14 @@ use outbox::Outbox;
 use state::{Right, State};
 use warm_pool::{List, Offer, WarmPool};
 
-/// How long a background request for a renewal stays pending. By then the renewal has been sent, or
-/// is no longer needed.
+/// How long `renew_soon` keeps waiting for the session renewal that it requested. After this time,
+/// the renewal has been sent or is no longer needed.
 const RENEWED_WITHIN: Duration = Duration::from_secs(5);
 /// The capacity of the queue of renewal requests. Further callers wait until there is room.
 const RENEWALS_ASKED_MAX: usize = 64;
 
-/// The queue of requests to `keepalive` for an immediate session renewal. Each is answered when a
-/// renewal that started after it has been confirmed.
+/// The queue through which tasks ask `keepalive` to renew the session immediately. A request is
+/// answered when the servers confirm a renewal that started after the request.
 pub type RenewalRequests = mpsc::Receiver<oneshot::Sender<()>>;
 
 /// The node's session with the servers, shared by all tasks that call them.
@@ -48,9 +48,11 @@ pub struct Session {
     pub warm_pool: WarmPool,
     pub boot: BootFile,
     pub ledger: Arc<LedgerFile>,
-    /// Counts how often the agent has reported its pods to a restored cluster. A report ends any
-    /// allocation that the agent had not yet recorded, so an ADD checks that this count did not
-    /// change while it ran.
+    /// Counts how often the agent has reported its pods to servers that were restored from a
+    /// backup.
+    ///
+    /// The servers end every allocation that such a report omits, including that of an ADD that is
+    /// still running. So each ADD checks that this count did not change while it ran.
     pub reports: AtomicU64,
     renewals: mpsc::Sender<oneshot::Sender<()>>,
 }
@@ -69,8 +71,8 @@ impl Session {
         let warm_pool = WarmPool::open(&lent, boot_id, &outbox.addresses()).map_err(at(&lent))?;
         let boot = BootFile::open(&boot, boot_id).map_err(at(&boot))?;
         if boot.is_copy() {
-            // The state folder was copied from another machine, so discard the warm addresses,
-            // which were lent to that machine.
+            // The state folder was copied from another machine. Discard the saved warm
+            // (pre-allocated) addresses, because the servers lent them to that machine.
             warm_pool.listed(List::default(), |_| false);
         }
         let path = state_dir.join(ledger::FILE);
@@ -119,9 +121,10 @@ impl Session {
         self.state.borrow().is_alone()
     }
 
-    /// Takes a set of warm (pre-allocated) addresses for an ADD to suggest to the leader. Returns
-    /// `None` without a session: there may be no leader, and addresses that are prepared for
-    /// offering are lost in a crash.
+    /// Takes a set of warm (pre-allocated) addresses that an ADD can suggest to the leader.
+    ///
+    /// Returns `None` if the agent has no session, because there may then be no leader. Preparing
+    /// addresses for an offer removes them from the disk, so a crash would lose them for nothing.
     pub async fn offer(&'static self) -> Option<Offer<'static>> {
         if self.epoch_now() == 0 {
             return None;
@@ -133,8 +136,8 @@ impl Session {
         self.warm_pool.offer()
     }
 
-    /// Prepares more warm (pre-allocated) addresses for offering, and requests a new list from the
-    /// servers if few are left. Call this after an ADD has used some.
+    /// Makes more warm (pre-allocated) addresses ready for ADDs to suggest to the leader. If few
+    /// are left, also requests a new list from the servers. Call this after an ADD has used some.
     pub fn refill(&'static self) {
         if self.warm_pool.is_locked() {
             spawn_blocking(move || self.warm_pool.unlock());

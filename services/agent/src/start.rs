@@ -44,15 +44,17 @@ use crate::terway::Takeover;
 use crate::watch::{self, Streams};
 use crate::{cleanup, delivery, state_dir};
 
-/// How long an idle thread of tokio's blocking pool is kept. The pool uses its threads in rotation,
-/// so with a longer time the reconcilers' periodic rounds would keep all of them alive.
+/// How long an idle thread of tokio's blocking pool is kept. The time is short so that extra
+/// threads really exit. The pool uses its threads in rotation, so with a longer time, the agent's
+/// periodic tasks would keep all of them alive.
 const IDLE_THREADS_END_AFTER: Duration = Duration::from_millis(300);
 /// How long running CNI calls may take to finish when the agent stops. The runtime retries those
 /// that do not finish.
 const DRAIN_WITHIN: Duration = Duration::from_secs(3);
-/// How long to wait at shutdown for a long lease, which keeps fenced addresses working until the
-/// next agent starts. Together with `DRAIN_WITHIN`, it fits into the Helm chart's grace period of
-/// ten seconds.
+/// How long to wait at shutdown for the servers to grant a long lease. That lease keeps static
+/// addresses working until the next agent starts.
+///
+/// This time plus `DRAIN_WITHIN` fits into the Helm chart's grace period of ten seconds.
 const LONG_LEASE_WITHIN: Duration = Duration::from_secs(4);
 
 #[derive(Debug, thiserror::Error)]
@@ -148,8 +150,8 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     let _lock = state_dir::lock_for_agent(&arguments.state_dir)?
         .ok_or_else(|| Error::InUse(arguments.state_dir.clone()))?;
     let (parts, asked) = open(arguments)?;
-    // Give the data path the saved masquerading settings and egress claims first, because the first
-    // DEL rewrites the pods' nftables table from them.
+    // Pass the saved masquerading settings and egress addresses to the data path before serving any
+    // call. The first DEL rewrites the pods' nftables table, and would otherwise drop those rules.
     let saved = parts.cluster.subnets();
     parts
         .links
@@ -169,8 +171,8 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     Spool(parts)
         .begin(&arguments.state_dir, &arguments.socket)
         .await;
-    // Determine now whether the node has running pods. Every call to the servers reports that, and
-    // even the first one can trigger a recovery.
+    // Find out now whether the node has running pods, because every call to the servers includes
+    // that information. Even our first call can make the servers start recovering lost data.
     parts.scanner.update_emptiness();
     info!(socket = %arguments.socket.display(), node = parts.session.identity.node, "ready");
     let metrics = leak(Metrics::new());

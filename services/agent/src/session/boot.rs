@@ -1,9 +1,11 @@
-//! Records which boot of this machine last had a session. After a reboot the agent sends that
-//! record, so the servers recognize the machine immediately.
+//! Records which boot of this machine last had a session. After a reboot, the agent sends that
+//! record to the servers, so that they recognize the machine immediately.
 //!
-//! Another machine may have a copy of the state folder. A file-by-file copy is detected here,
-//! because the inode number changes. A copy of the whole disk is detected by the servers, because
-//! its last renewal is older than theirs. That is why each renewal is recorded before it is sent.
+//! Another machine with a copy of the state folder must not be recognized. There are two kinds of
+//! copy:
+//! - A file-by-file copy is detected here, because the file's inode number changes.
+//! - A copy of the whole disk is detected by the servers, because its record of the last renewal is
+//!   older than theirs. For that to work, we record each renewal before sending it.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -61,17 +63,21 @@ impl BootFile {
         self.is_copy
     }
 
-    /// Syncs the boot file to disk, which blocks the thread. If the machine has a new machine ID
-    /// after a crash, this file is its only proof of being the same machine.
+    /// Syncs the boot file to disk, which blocks the thread. The file must survive a crash, because
+    /// the machine may come back with a new machine ID. This file is then the only proof that it is
+    /// the same machine.
     pub fn sync(&self) {
         if let Err(reason) = self.file.sync_data() {
             warn!(%reason, "cannot save this boot's ID; check the disk that holds --state-dir");
         }
     }
 
-    /// Records the time of the renewal that is about to be sent. Returns that time, or 0 if the
-    /// write failed. The write is not synced: after a machine crash, enough time has passed that
-    /// the servers accept an older record.
+    /// Records the time of the session renewal that is about to be sent. Returns that time, or 0 if
+    /// the write failed.
+    ///
+    /// The write is not synced, so a machine crash may leave an older time in the file. That is
+    /// acceptable: the servers accept an older time once enough time has passed, as it has after a
+    /// crash.
     pub fn note(&self, sent_at_ms: u64) -> u64 {
         let line = format!("{} {sent_at_ms:020} {:020}\n", self.boot_id, self.number);
         match self.file.write_all_at(line.as_bytes(), 0) {

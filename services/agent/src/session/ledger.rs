@@ -1,5 +1,7 @@
-//! Remembers which ledger this node follows, and the newest revision that the node has acted on.
-//! Both are sent with every call, so that the servers can detect that their ledger has lost
+//! Remembers this node's position in the ledger, the servers' replicated database. The position
+//! names the ledger that the node follows, and the newest revision that the node has acted on.
+//!
+//! The position is sent with every call. The servers use it to detect that their ledger has lost
 //! changes.
 
 use std::collections::BTreeSet;
@@ -18,7 +20,8 @@ use tracing::{info, warn};
 use crate::journal;
 use crate::mutex::Mutex;
 
-/// The name of the file in the state folder that stores the node's ledger position.
+/// The name of the file in the state folder that stores the newest revision of the servers'
+/// database (the ledger) that this node has seen.
 pub const FILE: &str = "ledger";
 
 /// Updates the node's ledger position from a server's response, unless the node already has a newer
@@ -43,8 +46,8 @@ struct Saved {
     registration: Option<NodeRegistration>,
 }
 
-/// The node's position in the ledger, and the file that stores it as a single record that is
-/// overwritten in place.
+/// The node's position in the ledger (the servers' database), and the file that stores it. The file
+/// has a single record, which is overwritten in place.
 pub struct LedgerFile {
     node: String,
     file: File,
@@ -114,9 +117,11 @@ impl LedgerFile {
         });
     }
 
-    /// Changes the saved state, and writes it to the file. Only a switch to another ledger is
-    /// synced. Losing a newer revision in a machine crash is harmless, because the crash also ends
-    /// the pods that it would protect.
+    /// Changes the saved position in the ledger (the servers' database), and writes it to the file.
+    ///
+    /// The file is synced only when the node switches to another ledger. A machine crash may
+    /// therefore lose the newest revision. That is harmless: the revision is saved to protect
+    /// running pods, and the crash ends those too.
     fn update(&self, change: impl FnOnce(&mut Saved)) {
         let mut saved = self.saved.lock();
         let before = saved.clone();
@@ -158,8 +163,9 @@ impl LedgerTracker for LedgerFile {
     fn answered(&self, position: Option<LedgerPosition>) {
         match position {
             Some(answer) => self.update(|saved| advance(&mut saved.position, answer)),
-            // Older servers send no position, so clear ours. They could be restored without our
-            // noticing, and a kept position would later look like lost data.
+            // Older servers send no position, so clear ours. We would not notice if such servers
+            // were restored from a backup. If we kept our position, it would later look as if they
+            // had lost data.
             None => self.forget(),
         }
     }

@@ -1,6 +1,8 @@
-//! The outbox is the agent's queue of requests that the servers have not received yet: DELs, and
-//! ADDs that were served without a leader. Each request is written to the file `releases` before it
-//! is acknowledged, and they are delivered in order.
+//! The outbox is the agent's queue of requests that the servers have not received yet. It holds
+//! DELs, and ADDs that the agent served while the servers had no leader.
+//!
+//! Each request is written to the file `releases` before the agent replies to the CNI plugin. The
+//! requests are delivered in order.
 
 use std::collections::VecDeque;
 use std::io;
@@ -42,8 +44,8 @@ pub struct Pending {
     /// The release to send to the servers. `None` if this entry is an ADD.
     #[prost(message, optional, tag = "1")]
     pub release: Option<ReleaseRequest>,
-    /// The sandbox in which to check that the addresses are gone, before sending the release.
-    /// `None` unless the addresses are static, because only then is another pod waiting for them.
+    /// The sandbox to check before sending the release, to see whether the addresses are gone from
+    /// it. Set only for static addresses, because only those can have another pod waiting for them.
     #[prost(message, optional, tag = "2")]
     pub sandbox: Option<Sandbox>,
     /// The static addresses that must be gone from `sandbox`.
@@ -149,8 +151,9 @@ impl Outbox {
         self.inner.lock().waiting.front().cloned()
     }
 
-    /// Removes the oldest request after it has been delivered. The file is compacted when the queue
-    /// becomes empty, or when half the queue's capacity has been delivered.
+    /// Removes the oldest request from the queue, after it has been delivered. Delivered requests
+    /// stay in the file until it is rewritten. That happens when the queue becomes empty, or when
+    /// they add up to half its capacity.
     pub fn delivered(&self) -> io::Result<()> {
         let mut inner = self.inner.lock();
         inner.waiting.pop_front();
@@ -177,9 +180,11 @@ impl Outbox {
             .any(|waiting| waiting.key().as_ref() == Some(key))
     }
 
-    /// Returns true if a queued request makes the servers' view of this attachment outdated.
-    /// `invoked_at_ms` is the start time of the attachment's ADD, and a DEL that started before it
-    /// does not count.
+    /// Returns true if a request for this attachment is still queued, so that the servers' record
+    /// of the attachment is outdated.
+    ///
+    /// `invoked_at_ms` is the start time of the attachment's ADD. A queued DEL that started before
+    /// that ADD does not count.
     pub fn concern(&self, key: &Key, invoked_at_ms: u64) -> bool {
         let concerns = |waiting: &Pending| {
             let release = waiting.release.as_ref();
@@ -189,8 +194,8 @@ impl Outbox {
         self.inner.lock().waiting.iter().any(concerns)
     }
 
-    /// Applies the queued requests to the table of attachments. The table's file is not synced, so
-    /// after a crash it may be older than the queue.
+    /// Applies the queued requests to the table of attachments. This is needed after a crash. The
+    /// queue is synced to disk but the table is not, so the table may lack the latest changes.
     pub fn replay(&self, boot_id: &str, attachments: &mut Attachments) {
         for pending in &self.inner.lock().waiting {
             let Some(key) = pending.key() else { continue };

@@ -1,15 +1,15 @@
 //! The state machine of the node's session: when to open it, when to renew it, and whether it is
-//! still valid. It does no I/O, and is given each event and the current time.
+//! still valid. It does no I/O. The caller passes in each event and the current time.
 //!
-//! All times are in ms since boot. The session's lifetime counts from when the last confirmed
-//! renewal was *sent*. The servers start counting later, so they never expire a session that the
-//! agent still considers valid.
+//! All times are in ms since boot. The agent counts the session's lifetime from when it *sent* the
+//! last confirmed renewal. The servers start counting later, so they never expire a session that
+//! the agent still considers valid.
 
 /// The number of renewals per fence timeout. With three, one lost renewal or a leader election does
 /// not block any static address.
 const RENEWALS_PER_FENCE: u64 = 3;
-/// The delay before retrying after no server responded, or before opening a new session after a
-/// refused renewal. An election takes about a second.
+/// The delay before retrying when no server responded. Also the delay before opening a new session
+/// when a renewal was refused. It is about as long as a leader election.
 const RETRY_MS: u64 = 1_000;
 /// The delay before retrying after a refusal that an administrator must fix, such as an
 /// unregistered node.
@@ -23,8 +23,8 @@ pub struct Grant {
     pub epoch: u64,
     /// How long the session stays valid after the last confirmed renewal was sent.
     pub ttl_ms: u64,
-    /// How long after the last confirmed renewal was sent the kernel blocks fenced static
-    /// addresses.
+    /// If no further renewal is confirmed, the kernel blocks static addresses that need a lease
+    /// after this time. It counts from when the last confirmed renewal was sent.
     pub fence_after_ms: u64,
 }
 
@@ -36,14 +36,19 @@ pub struct State {
     due_ms: u64,
     /// The earliest time for the next attempt, even if a caller is waiting for a renewal.
     earliest_ms: u64,
-    /// The time of the next regular renewal, which renews all fences. An extra renewal does not
-    /// postpone it, because a fence could otherwise go twice as long without one.
+    /// The time of the next regular renewal, which extends the leases of all static addresses. An
+    /// extra renewal covers only new addresses, so it does not postpone this time. Otherwise the
+    /// older addresses could go twice as long without a renewal.
     scheduled_ms: u64,
-    /// The revision of the servers' list of allocations, as long as we still have to confirm to
-    /// them that everything in it is fenced.
+    /// The revision of the last list of allocations from the servers, if we still owe them a
+    /// confirmation for it. We confirm the list once every static address in it has its fencing
+    /// rules.
     unsaid: Option<u64>,
-    /// If set, the open session must be opened again. A revision confirms that the list at that
-    /// revision is fenced, and 0 requests a newer list.
+    /// If set, the agent must open the session again, although it is still valid. The value is sent
+    /// with that request:
+    /// - A revision confirms that all addresses in the servers' list at that revision have their
+    ///   fencing rules.
+    /// - 0 asks for a newer list.
     again: Option<u64>,
     /// The reason why the last attempt to open or renew the session failed, or `None` if it
     /// succeeded.
@@ -69,15 +74,18 @@ enum Standing {
 /// The results of a confirmed renewal that determine the session's next step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct News {
-    /// True if a vSwitch's fencing mode has changed, so that the agent must reopen the session to
-    /// get a new list of allocations.
+    /// True if the fencing mode of a vSwitch (subnet) has changed. The agent must then open the
+    /// session again, to get a new list of allocations.
     pub open_again: bool,
-    /// True if every static address that needs a fence now has one.
+    /// True if every static address that needs a lease now has its fence, the rules that block it
+    /// when the lease expires.
     pub all_fenced: bool,
-    /// True if the next renewal should be sent immediately, to return warm addresses, to confirm
-    /// blocked pods, or to report on suspected orphans.
+    /// True if the agent has something to tell the servers, so that the next renewal should be sent
+    /// immediately. It may need to return pre-allocated addresses, to confirm that it has blocked
+    /// pods, or to report whether deleted pods are gone.
     pub has_reply: bool,
-    /// True if the renewal was sent ahead of schedule, and renewed only new fences.
+    /// True if the renewal was sent ahead of schedule. Such a renewal covers only the leases of new
+    /// static addresses.
     pub is_extra: bool,
 }
 
@@ -85,19 +93,21 @@ pub struct News {
 pub enum Step {
     /// Do nothing for this many milliseconds.
     Wait(u64),
-    /// Open a session, or resume the existing one. A non-zero value confirms to the servers that
-    /// all allocations they listed at that revision are fenced.
+    /// Open a session, or resume the existing one.
+    ///
+    /// A non-zero value is the revision of a list of allocations that the servers sent. It confirms
+    /// that the node has installed the fencing rules for all of them.
     Open(u64),
     Renew(Grant),
 }
 
-/// The authority with which the agent can currently call the servers on behalf of its node.
+/// Whether the agent may currently call the servers on behalf of its node, and on what basis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
     /// The agent has a valid session with this epoch.
     Session(u64),
-    /// The servers do not support sessions, so the agent calls them as the CNI plugin would without
-    /// an agent.
+    /// The servers do not support sessions. The agent then makes the same calls that the CNI plugin
+    /// makes on a node without an agent.
     Shim,
     None,
 }
@@ -166,9 +176,12 @@ impl State {
         self.has_opened
     }
 
-    /// Records that the session was opened by a request sent at `sent_ms`. `revision` is that of
-    /// the servers' list of allocations, and `has_fenced` is true if any of them needs a fence. A
-    /// renewal is scheduled immediately, because only a renewal opens fences.
+    /// Records that the session was opened by a request sent at `sent_ms`. `revision` is the
+    /// revision of the servers' list of allocations. `has_fenced` is true if any listed address
+    /// needs a lease.
+    ///
+    /// Schedules a renewal immediately, because such addresses stay blocked until a renewal is
+    /// confirmed.
     pub fn opened(&mut self, grant: Grant, sent_ms: u64, revision: u64, has_fenced: bool) {
         let has_news = match self.again {
             Some(said) => said == 0,
@@ -210,8 +223,9 @@ impl State {
         if news.open_again && !has_word {
             self.again = Some(0);
         }
-        // Continue immediately if there is something to send. But while the previous list of
-        // allocations is not fully fenced, a new list is requested only at the regular time.
+        // Take the next step immediately if there is something to send. The exception is a request
+        // for a new list of allocations. If we have not confirmed the previous list yet, that
+        // request waits for the regular time.
         let at_once = has_word || news.open_again && all_said || news.has_reply;
         self.next(if at_once { 0 } else { self.scheduled_ms }, 0);
         self.trouble = None;
@@ -238,8 +252,10 @@ impl State {
         self.is_alone = false;
     }
 
-    /// Records that the servers refused to open a session. The next attempt confirms no revision,
-    /// because the servers may not have the one that this attempt named.
+    /// Records that the servers refused to open a session.
+    ///
+    /// Also drops any pending confirmation of a list of allocations. The servers may not know that
+    /// list's revision, so the next attempt must not name it again.
     pub fn refused(&mut self, why: String, now_ms: u64) {
         (self.again, self.unsaid) = (None, None);
         self.standing = Standing::None;
@@ -254,8 +270,8 @@ impl State {
         self.next(0, 0);
     }
 
-    /// Records that the servers do not support sessions yet. They start to only after all of them
-    /// have been upgraded.
+    /// Records that the servers do not support sessions yet. Sessions become available only after
+    /// all servers have been upgraded.
     pub fn unknown(&mut self, now_ms: u64) {
         self.standing = Standing::Unknown;
         self.next(now_ms + UNKNOWN_RETRY_MS, now_ms + RETRY_MS);

@@ -1,10 +1,10 @@
-//! The pool of warm addresses, which the servers lend to this agent in advance. The agent assigns
-//! them itself while the leader is unreachable, and otherwise offers one with each ADD for the
-//! leader to allocate. `inventory` has the logic, and this module saves it to a file.
+//! The pool of warm addresses, which the servers lend to this agent in advance. While the leader is
+//! unreachable, the agent assigns them to pods itself. Otherwise it offers one with each ADD, for
+//! the leader to allocate. `inventory` has the logic, and this module saves the pool to a file.
 //!
-//! The leader may allocate an offered address even if its response is lost. So addresses are
-//! removed from the file before they are offered, and the agent cannot reuse them after a crash.
-//! Several are removed at a time, so that not every ADD waits for the disk.
+//! The leader may allocate an offered address even if its response is lost. So the agent must not
+//! reuse that address after a crash. To ensure this, addresses are removed from the file before
+//! they are offered. Several are removed at a time, so that not every ADD waits for the disk.
 
 mod inventory;
 mod terms;
@@ -46,15 +46,18 @@ struct Record {
     boot_id: String,
 }
 
-/// A set of warm addresses that one ADD has reserved. If it is dropped without `settle`, as when
-/// the servers did not respond, the addresses stay unused for a while, because the servers may have
-/// allocated them.
+/// A set of warm (pre-allocated) addresses that one ADD has reserved.
+///
+/// Call `settle` once the ADD's outcome is known. If the offer is dropped without that, for example
+/// because the servers did not respond, they may have allocated the addresses. The addresses then
+/// stay unused for a while.
 #[derive(Debug)]
 pub struct Offer<'a> {
     lent: &'a WarmPool,
     set: LentSet,
     is_settled: bool,
-    /// The pool's reset count at the time when this set was taken.
+    /// The value of the pool's `resets` counter when this set was taken. If the counter changes,
+    /// the node has given up these addresses.
     resets: u64,
 }
 
@@ -64,14 +67,14 @@ pub fn texts(set: &LentSet) -> Vec<String> {
 }
 
 impl WarmPool {
-    /// Loads the warm addresses that an earlier run saved. `used` lists those that it gave to pods
-    /// without having reported that to the servers, which are left out.
+    /// Loads the warm (pre-allocated) addresses that an earlier run saved. Leaves out the addresses
+    /// in `used`, which that run gave to pods but has not reported to the servers yet.
     pub fn open(path: &Path, boot_id: &str, used: &[String]) -> io::Result<Self> {
         let (journal, records) = Journal::open(path)?;
         let last = records.last();
         let known = last.and_then(|record| Record::decode(&record[..]).ok());
-        // Only a run in the same boot can have left requests in flight that offer some of the
-        // addresses.
+        // If the earlier run was in this same boot, its last requests may still be on their way to
+        // the servers. Those requests may offer some of the addresses.
         let may_be_offered = known.as_ref().is_some_and(|known| known.boot_id == boot_id);
         let lending = known.and_then(|known| known.lending);
         let inventory = Inventory::new(boot_id, lending, may_be_offered.then(boot_time_ms), used);
@@ -82,9 +85,11 @@ impl WarmPool {
         })
     }
 
-    /// Starts tracking changes, just before the servers are asked for their list of warm addresses.
-    /// Returns the addresses to give back in that request, and the revision at which the servers
-    /// asked for them.
+    /// Call this just before asking the servers for their list of warm addresses. It starts
+    /// tracking changes, so that the list cannot undo them.
+    ///
+    /// Returns the addresses that the servers want back, to be included in the request. Also
+    /// returns the revision at which the servers asked for them.
     pub fn expect_list(&self) -> (Vec<String>, u64) {
         self.inventory.lock().expect_list()
     }
@@ -112,8 +117,8 @@ impl WarmPool {
         self.take(Inventory::offer)
     }
 
-    /// Returns true if the pool has addresses, but none can be offered until [`Self::unlock`] is
-    /// called.
+    /// Returns true if the pool has addresses, but all of them are still saved in its file.
+    /// [`Self::unlock`] must remove some from the file before they can be offered to the leader.
     pub fn is_locked(&self) -> bool {
         self.inventory.lock().is_locked()
     }
@@ -147,8 +152,9 @@ impl WarmPool {
         })
     }
 
-    /// Writes the addresses that were ready but never offered back to the file, so that the next
-    /// run can use them. Call this on a clean shutdown. Blocks on the disk.
+    /// Saves all unused addresses to the file, including those that were removed from it in
+    /// preparation for an offer. The next run can then use them. Call this on a clean shutdown.
+    /// Blocks on the disk.
     pub fn close(&self) -> io::Result<()> {
         let mut journal = self.journal.lock();
         self.inventory.lock().lock_all();
@@ -161,20 +167,20 @@ impl WarmPool {
         self.save(&mut journal)
     }
 
-    /// Marks these addresses as changed, so that a list from the servers that is already in flight
-    /// does not make them available again.
+    /// Marks these addresses as changed. The servers may already have sent a list that shows them
+    /// as free, and that list must not make them available again.
     pub fn touch(&self, addresses: impl IntoIterator<Item = String>) {
         self.inventory.lock().touch(addresses);
     }
 
-    /// Returns the warm addresses that another host on the link could be using, which excludes
-    /// those on cloud networks.
+    /// Returns the warm addresses that need a probe for conflicts, because another host on the link
+    /// could be using them. Addresses on cloud networks need no probe, and are left out.
     pub fn on_links(&self) -> Vec<IpAddr> {
         self.inventory.lock().on_links()
     }
 
-    /// Returns true if the node has used more than half of the addresses in the servers' last list,
-    /// so that they may have lent more by now.
+    /// Returns true if the node has used more than half of the addresses in the servers' last list.
+    /// At that point the servers lend more, so it is worth asking for a new list.
     pub fn is_low(&self) -> bool {
         self.inventory.lock().is_low()
     }
@@ -205,15 +211,18 @@ impl Offer<'_> {
         &self.set
     }
 
-    /// Returns true if the node has given up its warm addresses since this set was taken. No pod
-    /// may get the set then, because a restored cluster considers it free.
+    /// Returns true if the node has given up all its warm addresses since this set was taken, as it
+    /// does when the servers are restored from a backup. No pod may then get these addresses,
+    /// because the servers consider them free.
     pub fn is_void(&self) -> bool {
         self.resets != self.lent.resets.load(Ordering::SeqCst)
     }
 
-    /// Ends the reservation, because the attachment has been allocated these or other addresses. A
-    /// delayed copy of the request would get that same allocation, so it can no longer take this
-    /// set.
+    /// Ends the reservation. Call this once the pod's interface has an allocation, whether of these
+    /// addresses or of others.
+    ///
+    /// From then on, a delayed copy of the request can no longer take these addresses. The servers
+    /// would answer it with the existing allocation.
     pub fn settle(mut self) {
         self.lent.inventory.lock().settle(&self.set);
         self.is_settled = true;

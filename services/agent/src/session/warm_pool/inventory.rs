@@ -1,5 +1,5 @@
 //! Tracks which of the node's warm (pre-allocated) addresses are available, and which are in use.
-//! It does no I/O, and is given each event and the current time in ms since boot.
+//! It does no I/O. The caller passes in each event, and the current time in ms since boot.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -9,18 +9,19 @@ use berth_proto::v1::{Lending, LentSet};
 use super::texts;
 use crate::pods::record::{addresses, is_on_link};
 
-/// The maximum number of address sets that are removed from the file at once for offering. At most
-/// half are removed, so that the rest survive a crash.
+/// Addresses must be removed from the pool's file before they are offered to the leader. This is
+/// the maximum number of address sets removed at once. We also never remove more than half, so that
+/// the rest survive a crash.
 const UNLOCKED_MAX: usize = 8;
-/// How long an offered address stays unused after its ADD failed. A delayed request can still take
-/// effect for up to two minutes, and allocate the address.
+/// How long an address stays unused after it was offered to the leader in an ADD that failed. A
+/// delayed copy of that request can still allocate the address for up to two minutes.
 const REST_MS: u64 = 150_000;
 
 #[derive(Clone, Debug, Default)]
 pub struct Inventory {
     boot_id: String,
-    /// The servers' latest conditions for using warm addresses without a leader. The address sets
-    /// themselves are stored below.
+    /// The conditions under which the agent may assign warm addresses without a leader, as the
+    /// servers last sent them. The addresses themselves are stored in the following fields.
     terms: Lending,
     /// The address sets that have been removed from the file, and so may be offered to the leader.
     open: VecDeque<LentSet>,
@@ -33,16 +34,17 @@ pub struct Inventory {
     out: BTreeSet<String>,
     /// Maps each address whose ADD failed to the time until which it must stay unused.
     resting: BTreeMap<String, u64>,
-    /// The addresses that changed while a request for the servers' list was in flight, and so are
-    /// newer than that list. `None` if no such request is in flight.
+    /// The addresses that changed while we were waiting for the servers' list of warm addresses.
+    /// For these, our own state is newer than that list. `None` if we are not waiting for a list.
     changed: Option<BTreeSet<String>>,
-    /// The addresses that the servers asked to get back, the revision at which they asked, and
-    /// whether the return has been sent.
+    /// The addresses that the servers want back. The other two values are the revision at which the
+    /// servers asked, and whether we have already sent the addresses back.
     returned: (Vec<String>, u64, bool),
     /// The number of usable address sets in the servers' last list.
     listed: usize,
-    /// Until this time, listed addresses that were not in the file are left unused, because an
-    /// earlier run may have offered them.
+    /// Until this time, we use an address from the servers' list only if it was also in the pool's
+    /// file. An earlier run may have offered the other addresses to the leader, and those requests
+    /// may still take effect.
     unsure_until_ms: u64,
 }
 
@@ -57,8 +59,9 @@ pub struct List {
 }
 
 impl Inventory {
-    /// Creates the inventory from the saved addresses, without those in `used`. `earlier_ms` is set
-    /// if the agent ran before in this boot, and is a time by which that run had ended.
+    /// Creates the inventory from the saved addresses, leaving out those in `used`. If the agent
+    /// already ran earlier in this boot, `earlier_ms` must be a time after that run ended.
+    /// Otherwise it is `None`.
     pub fn new(
         boot_id: &str,
         lending: Option<Lending>,
@@ -85,8 +88,8 @@ impl Inventory {
         self.open.len() + self.locked.len()
     }
 
-    /// Returns true if more than half of the last list has been used, which is when the servers
-    /// lend more addresses.
+    /// Returns true if more than half of the addresses in the servers' last list have been used. At
+    /// that point the servers lend more addresses.
     pub fn is_low(&self) -> bool {
         2 * self.len() < self.listed
     }

@@ -1,5 +1,6 @@
-//! Decides whether the agent may give a pod a warm address without the leader. A pod that might
-//! have a static address must wait for the leader, because it must never get a different one.
+//! Decides whether the agent may give a pod a warm (pre-allocated) address while the leader is
+//! unreachable. A pod that might have a static address must wait for the leader, because it must
+//! never start with a different address.
 
 use berth_conventions::annotations::{OWN, is_of_peer};
 use berth_proto::v1::{AllocateRequest, Lending, ReservedNamespace};
