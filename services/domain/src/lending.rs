@@ -1,5 +1,5 @@
-//! Computes what a node's agent needs to serve pods while no leader is reachable: the addresses
-//! that are lent to it, and the pods that must still wait for a leader.
+//! Computes what a node's agent needs to know to start pods while no leader is reachable. The agent
+//! must know which addresses are lent to it, and which pods must still wait for a leader.
 
 mod reserved;
 
@@ -15,8 +15,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The maximum number of address sets that are lent to one node. In most outages a node starts
-/// fewer pods than this, and lent addresses can be taken back only with the agent's consent.
+/// The maximum number of address sets that are lent to one node. It is low because a lent address
+/// can be taken back only with the agent's consent. In most outages, a node starts fewer pods than
+/// this.
 pub const LENT_SETS_MAX: u32 = 32;
 
 /// The addresses for one pod that are lent to a node's agent: one for each IP family, on the same
@@ -34,9 +35,9 @@ pub struct LentSet {
     pub is_wanted_back: bool,
 }
 
-/// Returns how many address sets should be lent to the node's agent. This is the node's minimum of
-/// pre-allocated addresses. Addresses above that minimum are not lent, because they may have to be
-/// returned.
+/// Returns how many address sets should be lent to the node's agent. This is the minimum number of
+/// pre-allocated addresses that the node keeps. Addresses beyond that minimum are not lent, because
+/// the servers may want them back.
 pub fn kept(ledger: &Ledger, node: &Node) -> u32 {
     let pool = node.pool.and_then(|id| ledger.node_pool(id));
     pool.map_or(node.warm_target, |pool| pool.idle.min)

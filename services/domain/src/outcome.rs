@@ -1,5 +1,5 @@
-//! The results of commands. A refusal is an ordinary value that is the same on every replica. It
-//! changes nothing, and uses up no revision.
+//! The results of commands. A refusal is an ordinary value, and is the same on every replica. A
+//! refused command changes nothing, not even the ledger's revision.
 
 use crate::id::*;
 use crate::row::Allocation;
@@ -27,8 +27,8 @@ stored! {
             /// False if the allocation already existed, because this was a repeated request.
             created: bool = 2,
         } = 1 hashed 0,
-        /// The allocations of several interfaces, in the order of the request. Each flag is false
-        /// if the allocation already existed.
+        /// The allocations of several interfaces, in the order of the request. Each comes with a
+        /// flag that is true if it was newly created, and false if it already existed.
         AllBound(bound: Vec<(Arc<Allocation>, bool)> = 1) = 50 hashed 13,
         /// The release was processed.
         Released {
@@ -56,7 +56,8 @@ stored! {
         Done = (empty 7) hashed 6,
         /// A report of a node's running pods after a recovery was processed.
         Confirmed {
-            /// The number of reported sandboxes that the ledger lacked, and has accepted.
+            /// The number of reported sandboxes that were missing from the ledger, and have now
+            /// been accepted.
             adopted: u32 = 1,
             /// The number of reported sandboxes that conflict with the ledger.
             strays: u32 = 2,
@@ -140,7 +141,7 @@ pub enum Refusal {
         /// The ledger time at which the address becomes available, if that is known.
         settled_at_ms: Option<u64>,
     },
-    /// The request refers to another generation than that of the current allocation.
+    /// The generation in the request differs from that of the current allocation.
     #[error(
         "allocation {key} has changed: the request is for generation {named}, but the current one is {bound}; nothing was released, \
          because the pod interface has been set up again since then"

@@ -1,9 +1,10 @@
-//! Checks the network plan of a future cluster for CIDRs, IP families, modes and instance types
-//! that do not work together.
+//! Checks the network plan of a future cluster. It looks for CIDRs, IP families, modes and instance
+//! types that do not work together.
 //!
-//! Most of these cannot be changed once the cluster exists, and mistakes show up late, as pods
-//! without an address or unreachable Services. The check is a pure function, and always returns its
-//! findings in the same order.
+//! Most of these settings cannot be changed once the cluster exists. Mistakes also show up late, as
+//! pods without an address or as unreachable Services.
+//!
+//! The check is a pure function, and always returns its findings in the same order.
 
 mod addresses;
 mod finding;

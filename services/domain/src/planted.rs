@@ -14,8 +14,8 @@ pub enum Planted {
     CoolingIgnored,
     /// Snapshots omit the stored results of requests.
     SnapshotWithoutRequests,
-    /// Whether a pod has used a claim is inferred from its timestamps, which fails after a DEL from
-    /// an agent.
+    /// The ledger infers from a claim's timestamps whether a pod has used it, instead of reading
+    /// the stored flag. That gives the wrong answer after a DEL from an agent.
     HolderInferred,
     /// Recorded DELs are ignored, so a delayed ADD still gets an address.
     TombstonesIgnored,
@@ -36,9 +36,10 @@ pub enum Planted {
     SourceEndsTarget,
     /// A claim goes to another pod while the second sandbox of a live migration still runs.
     StandbyIgnored,
-    /// A reported pod that did not fit the restored ledger is never adopted or routed.
+    /// A pod that was reported after a restore, and did not fit the ledger, never gets an
+    /// allocation or a route.
     StraysForgotten,
-    /// An ENI that was created after the backup is never adopted.
+    /// After a restore, an ENI that was created since the backup is never added to the ledger.
     EnisDisowned,
     /// A vSwitch can be deleted or shrunk although an ENI refers to it.
     ReferencesIgnored,
@@ -49,8 +50,8 @@ pub enum Planted {
     /// A revoked block of egress ports goes to another node before the old node has confirmed its
     /// release.
     RevokedBlockFree,
-    /// Not a bug: makes the program support one more cluster version, like a future release, to
-    /// rehearse an upgrade.
+    /// Not a bug. It makes the program support one more cluster version, as a future release would.
+    /// Tests use it to rehearse an upgrade.
     NextVersion,
 }
 

@@ -20,7 +20,7 @@ pub type Labels = BTreeMap<String, String>;
 /// version 1.21.
 pub const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
 /// The kind of owner whose pods keep their names when they are re-created. Pods without an owner
-/// are treated the same way.
+/// are also assumed to keep their names.
 const KEEPS_NAMES: &str = "StatefulSet";
 
 /// The properties of a pod that PodNetworking rules are matched against.
@@ -48,8 +48,8 @@ pub enum Mismatch<'a> {
     NoSelector,
     Pod(&'a LabelRequirement, Option<&'a str>),
     Namespace(&'a LabelRequirement, Option<&'a str>),
-    /// The rule assigns static addresses, but this owner gives its pods new names, so the claims
-    /// would never be used again.
+    /// The rule assigns static addresses, which are tied to pod names. But the pod's owner gives
+    /// each new pod a new name, so the address would never be used again.
     NameChanges(&'a str),
     /// The rule matches too, but the rule with this name and priority takes precedence.
     Outranked(&'a PodNetworkingName, i32),

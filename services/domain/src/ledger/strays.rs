@@ -1,6 +1,8 @@
-//! Decides which pod owns an address if several use it after a restore, and when strays are
-//! adopted. A stray is a running sandbox that a node reported, and that does not fit the restored
-//! ledger.
+//! Decides which pod owns an address if several pods use it after a restore. It also decides when
+//! strays become normal allocations.
+//!
+//! A stray is a running sandbox that a node reported after the restore, and that does not fit the
+//! restored ledger.
 
 use super::Ledger;
 use crate::apply::{Context, resolve_stray};
@@ -16,9 +18,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 impl Ledger {
-    /// Returns the stray (a reported sandbox that does not fit the restored ledger) that should get
-    /// the address's traffic and policy rights. That is the address's only user, or the one that
-    /// got it last before the data was lost.
+    /// Returns the stray that counts as the owner of this address, if any. A stray is a sandbox
+    /// that a node reported after a restore, and that does not fit the ledger. The owner gets the
+    /// address's traffic, and network policies apply to the address as they do to the owner.
+    ///
+    /// The owner is the only sandbox that uses the address. If there are several, it is the one
+    /// that got the address last before the data was lost.
     pub fn stray_holder(&self, address: IpAddr) -> Option<&Arc<Stray>> {
         if planted::has(Planted::StraysForgotten) {
             return None;
@@ -31,8 +36,9 @@ impl Ledger {
             let is_unreported = self
                 .recovery()
                 .is_some_and(|row| row.waiting.contains(&bound.node));
-            // Any single node can trigger a recovery from a rollback. So its report must not take a
-            // dynamic address that another node has confirmed.
+            // A single node can trigger a recovery by claiming that the ledger was rolled back.
+            // Such a node must not be able to take a dynamic address that another node has
+            // confirmed as its own.
             let is_confirmed = bound.claim.is_none()
                 && bound.node != best.node
                 && self
@@ -44,22 +50,27 @@ impl Ledger {
         (equals.count() == 1 && self.holder(address).is_none_or(gives_way)).then_some(best)
     }
 
-    /// Returns each address that has a [`Self::stray_holder`], together with that sandbox.
+    /// Returns each address that is owned by a stray (see [`Self::stray_holder`]), together with
+    /// that stray.
     pub fn stray_holders(&self) -> impl Iterator<Item = (IpAddr, &Arc<Stray>)> {
         let addresses = self.strays().flat_map(|stray| &stray.addresses);
         addresses.filter_map(|address| Some((*address, self.stray_holder(*address)?)))
     }
 
-    /// Returns the node's strays (reported sandboxes that do not fit the restored ledger) that its
-    /// agent still tracks. The agent no longer tracks those from before cluster version 7.
+    /// Returns the sandboxes that this node reported after a restore, and that do not fit the
+    /// ledger. Sandboxes that were reported before cluster version 7 are left out, because the
+    /// agent no longer tracks them.
     pub fn node_strays(&self, node: NodeId) -> impl Iterator<Item = &Arc<Stray>> {
         self.strays()
             .filter(move |row| row.node == node && row.details.is_some())
     }
 
-    /// Returns true if a pod uses the ENI although the ledger does not list its addresses there.
-    /// That can be a sandbox that was reported after a restore, or a pod on a machine that was
-    /// removed and has registered again.
+    /// Returns true if a pod uses the ENI, although the ledger does not list that pod's addresses
+    /// on it.
+    ///
+    /// There are two such cases:
+    /// - A node reported the pod after a restore, and it does not fit the ledger.
+    /// - The pod runs on a machine that was removed as a node, and has registered again.
     pub fn has_unlisted_pod(&self, eni: &Eni) -> bool {
         let instance = eni.last_instance.as_ref().filter(|_| eni.node == NO_NODE);
         let node = instance.and_then(|id| self.node_identified(id));
@@ -94,14 +105,16 @@ impl Ledger {
             .filter_map(|id| self.node(*id))
     }
 
-    /// Returns true if the node can still report sandboxes that the restored ledger lacks. That
-    /// ends with its first session after the recovery, when its agent accepts the ledger's list.
+    /// Returns true if the node can still report sandboxes that the restored ledger lacks. That is
+    /// possible until the node opens its first session after the recovery. At that point, its agent
+    /// accepts the ledger's list of sandboxes.
     pub fn accepts_late_report(&self, node: NodeId) -> bool {
         self.version() >= AUDIT && self.recovery().is_some() && self.session(node).is_none()
     }
 
-    /// Returns true if the allocation or claim with this generation was restored from old data, and
-    /// the reported sandbox `stray` got its addresses later.
+    /// Returns true if the reported sandbox `stray` is newer than the allocation or claim with this
+    /// generation. That requires the allocation or claim to come from the restored data, and the
+    /// sandbox to have got its addresses later.
     pub(crate) fn is_outdated_by(&self, generation: Generation, stray: &Stray) -> bool {
         let is_restored = self
             .recovery()
@@ -112,8 +125,9 @@ impl Ledger {
                 .is_some_and(|bind| bind.generation > generation)
     }
 
-    /// Returns true if a reported sandbox's static address has since gone to a newer pod. That
-    /// required proof that this sandbox could no longer use the address.
+    /// Returns true if the static address of a reported sandbox has since gone to a newer pod. Such
+    /// a sandbox is harmless, because the address could only move with proof that this sandbox
+    /// could no longer use it.
     pub(crate) fn is_superseded(&self, stray: &Stray) -> bool {
         let Some(bind) = stray.bind().filter(|bind| !bind.is_standby) else {
             return false;
@@ -131,11 +145,14 @@ impl Ledger {
         })
     }
 
-    /// Adopts or removes strays (reported sandboxes that did not fit the restored ledger) where
-    /// possible. It runs after each command, whose event groups begin at index `first`.
+    /// Resolves strays where possible, by turning them into allocations or removing them. A stray
+    /// is a reported sandbox that did not fit the restored ledger.
     ///
-    /// It waits until all nodes have reported, so that the order of the reports does not matter.
-    /// Each step gets its own event group, and sees the result of the previous step.
+    /// This runs after each command. `groups[first..]` are that command's event groups. Each step
+    /// appends its own event group, and sees the result of the previous step.
+    ///
+    /// Nothing happens until all nodes have reported, so that the order of the reports does not
+    /// matter.
     pub(super) fn resolve_strays(&mut self, groups: &mut Vec<EventGroup>, first: usize) {
         if self.recoveries.strays_len() == 0 || self.version() < AUDIT || self.is_recovering() {
             return;
@@ -185,9 +202,11 @@ fn is_standby(stray: &Stray) -> bool {
     stray.bind().is_some_and(|bind| bind.is_standby)
 }
 
-/// Ranks the reported sandboxes that use the same address, so that the newest active one is
-/// highest. An older agent reports no generation, but only reports sandboxes that the servers still
-/// listed. So those rank above sandboxes marked `OLDEST`.
+/// Ranks the reported sandboxes that use the same address. The newest active sandbox ranks highest.
+///
+/// An older agent reports no generation. Its sandboxes still rank above those marked `OLDEST`. The
+/// reason is that such an agent reports only sandboxes that the servers still listed, whereas
+/// `OLDEST` means that they no longer did.
 fn rank(stray: &Stray) -> impl Ord + use<> {
     let generation = stray.bind().map(|bind| bind.generation);
     (
@@ -197,8 +216,8 @@ fn rank(stray: &Stray) -> impl Ord + use<> {
     )
 }
 
-/// Builds the proposal under which the history records the steps that resolve reported sandboxes.
-/// They appear as node reports, from the caller whose command triggered them.
+/// Builds the proposal that the history shows for the steps that resolve reported sandboxes. The
+/// steps appear as node reports. Their caller is the caller of the command that triggered them.
 fn in_the_name_of(cause: &EventGroup) -> Proposal {
     Proposal {
         principal: cause.principal.clone(),

@@ -1,8 +1,9 @@
-//! Prefetches the rows that a log entry's commands will need into the CPU cache.
+//! Prefetches the rows that a log entry's commands will need into the CPU cache. This affects only
+//! speed, and never results.
 //!
-//! A lookup goes from a hash to a bucket, a row and its key, and with a million rows each step is a
-//! cache miss. This module does each step for a whole batch of commands, so that the CPU can wait
-//! for many independent reads at once. It affects only speed, and never results.
+//! A lookup goes from a hash to a bucket, then to a row, and then to the row's key. With a million
+//! rows, each of these steps is a cache miss. This module does each step for a whole batch of
+//! commands, so that the CPU can wait for many reads at once.
 
 use super::attachments::{Attachment, key_hash, pod_hash, uid_hash};
 use super::index::Index;

@@ -1,5 +1,7 @@
-//! Determines which pods an agent must not serve without a leader. They have or may get a static
-//! address, or a PodNetworking rule or another setting may restrict their addresses.
+//! Determines which pods an agent must not start on its own while there is no leader.
+//!
+//! These are pods for which an arbitrary lent address may be wrong. They have or may get a static
+//! address, or a PodNetworking rule or another setting restricts their addresses.
 
 use crate::id::{ClusterName, Namespace, PodName, VSwitchId, WorkloadName};
 use crate::ledger::Ledger;
@@ -8,14 +10,14 @@ use crate::row::{AllocationType, EniType, LabelOperator, PodNetworking, PodSelec
 use crate::workload::pod_prefix;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum number of namespaces in the list of pods that need a leader. Beyond that, all pods
-/// need one. The list must stay small, because it is sent to every node repeatedly.
+/// The maximum number of namespaces in the list of pods that must wait for a leader. If there are
+/// more, all pods must wait. The list must stay small, because it is sent to every node repeatedly.
 const NAMESPACES_MAX: usize = 256;
-/// The maximum number of claims whose pods are listed by name. If a namespace would exceed the
-/// limit, all its pods need a leader.
+/// The maximum number of claims whose pods are listed by name as having to wait for a leader. If a
+/// namespace's claims do not fit within this limit, all pods of that namespace must wait.
 const PODS_MAX: usize = 1_024;
-/// The prefix of the names of KubeVirt's pods. The virtual machine's name and a random suffix
-/// follow. Any pod can have such a name, so it is only a hint.
+/// The prefix of the names of KubeVirt's pods. It is followed by the virtual machine's name and a
+/// random suffix. Any pod can have such a name, so the prefix is only a hint.
 pub const VM_POD_PREFIX: &str = "virt-launcher-";
 
 /// The pods that an agent must not serve while no leader is reachable.
@@ -37,12 +39,15 @@ pub enum Pods {
     Named(BTreeSet<String>),
 }
 
-/// Computes which pods must wait for a leader. `lent` has the vSwitches of the addresses that the
-/// agent could give them.
+/// Computes which pods must wait for a leader, instead of getting a lent address from their node's
+/// agent. `lent` lists the vSwitches of those addresses.
 ///
-/// A node does not have the labels of pods or namespaces. So a PodNetworking rule counts for all
-/// pods of the namespaces that it selects by name, or otherwise for all pods. Claims with a key are
-/// not listed, because the node recognizes their pods by an annotation.
+/// The agent does not know the labels of pods or namespaces. So if a PodNetworking rule selects
+/// namespaces by name, all pods of those namespaces must wait. Any other rule that could matter
+/// makes all pods wait.
+///
+/// Pods that use a claim with a key are not listed, because the agent recognizes them by their
+/// annotation.
 pub fn reserved(ledger: &Ledger, lent: &BTreeSet<VSwitchId>) -> Reserved {
     let mut reserved = Reserved::default();
     let mut left = PODS_MAX;
@@ -60,15 +65,15 @@ pub fn reserved(ledger: &Ledger, lent: &BTreeSet<VSwitchId>) -> Reserved {
         };
         reserved.add((Some(cluster.clone()), namespace.to_string()), pods);
     }
-    // Pods in a namespace with an egress claim need a leader, because a selected pod must not start
-    // before its node has set up source NAT for it.
+    // Pods in a namespace with an egress claim must wait for a leader. A pod that the claim selects
+    // must not start before its node has set up source NAT for it.
     for (claim, _) in ledger.egress_claims() {
         let name = &claim.name;
         let place = (Some(name.cluster.clone()), name.namespace.to_string());
         reserved.add(place, Pods::All);
     }
-    // Include the pods of all claim templates, because the next pod re-creates a slot whose claim
-    // has been deleted.
+    // Include the pods of every claim template, even if the template has no claims at the moment.
+    // The next pod would re-create a deleted claim.
     for row in ledger.claim_templates() {
         let place = (
             Some(row.name.cluster.clone()),
@@ -104,8 +109,9 @@ pub fn reserved(ledger: &Ledger, lent: &BTreeSet<VSwitchId>) -> Reserved {
     reserved
 }
 
-/// Returns the names of the namespace's pods that have their own claim. If a virtual machine or an
-/// IPAMClaim has a claim, the result includes a pattern for all KubeVirt pods.
+/// Returns the names of the namespace's pods that have their own claim. If the namespace has a
+/// claim for a virtual machine or an IPAMClaim, the result also has a pattern that matches all
+/// KubeVirt pods.
 fn named_pods(ledger: &Ledger, cluster: &ClusterName, namespace: &Namespace) -> BTreeSet<String> {
     let claims = ledger.claims_of(cluster, namespace);
     let pods = claims.filter_map(|claim| match claim.name.has_owner() {
@@ -134,8 +140,8 @@ pub fn may_forbid(rule: &PodNetworking, namespace: &str) -> bool {
     rule.spec.allocation == AllocationType::ElasticOnly && may_select(rule, namespace)
 }
 
-/// Returns true if the PodNetworking rule could require something other than a plain address from
-/// `vswitches` for a pod in this namespace. The pod's labels are not considered.
+/// Returns true if the PodNetworking rule could select a pod in this namespace, and an ordinary
+/// dynamic address from `vswitches` might then not satisfy it. The pod's labels are not considered.
 pub fn may_rule(rule: &PodNetworking, vswitches: &BTreeSet<VSwitchId>, namespace: &str) -> bool {
     may_select(rule, namespace) && matters(rule, vswitches)
 }
@@ -147,8 +153,8 @@ pub fn may_select(rule: &PodNetworking, namespace: &str) -> bool {
     names.is_none_or(|names| names.iter().any(|name| name.as_str() == namespace))
 }
 
-/// Returns true if the addresses lent from these vSwitches might not satisfy the rule, because it
-/// requires static addresses, other vSwitches or a special ENI.
+/// Returns true if an address that is lent from these vSwitches might not satisfy the rule. That is
+/// the case if the rule requires static addresses, other vSwitches or a special ENI.
 fn matters(rule: &PodNetworking, lent: &BTreeSet<VSwitchId>) -> bool {
     let spec = &rule.spec;
     let is_elsewhere =
@@ -159,8 +165,8 @@ fn matters(rule: &PodNetworking, lent: &BTreeSet<VSwitchId>) -> bool {
         || spec.eni_type != EniType::Default
 }
 
-/// Returns the only namespaces in which the selector can match pods, or `None` if it could match in
-/// any namespace.
+/// Returns the namespaces that the selector is limited to by name. Returns `None` if it could match
+/// pods in any namespace.
 fn named(selector: &PodSelector) -> Option<Vec<String>> {
     if selector.match_all {
         return None;

@@ -198,7 +198,7 @@ impl Finding {
             | Self::FewZones { .. }
             | Self::ZoneWithoutPods { .. }
             | Self::TrunkMissing { .. } => Severity::Warning,
-            // An unknown limit may be sufficient, so it is only a warning.
+            // The limit is unknown, but may well be high enough. So this is only a warning.
             Self::Type {
                 obstacle: Obstacle::Ipv6Unknown | Obstacle::RdmaUnknown,
                 ..
