@@ -30,14 +30,17 @@ pub(crate) use plan::drawn_arrivals;
 use plan::{Kind, Plan, Replica};
 use player::Player;
 
-/// The default limit for the share of planned pod starts that may be skipped before the run fails.
+/// By default, a run fails if it skips more than this percentage of its planned pod starts.
 const DEFAULT_SKIPPED_PERCENT: f64 = 10.0;
-/// The number of skipped steps up to which the default limit is not applied. The end of any run can
-/// cut off a few pod moves, which would be a large share of a small run.
+/// The default limit on skipped steps applies only if more steps than this were skipped. A few pod
+/// moves can always be cut off by the end of the run. In a small run, even those would exceed the
+/// limit.
 const HARMLESS_SKIPS: u64 = 5;
 
-/// Starts and stops pods on the system under test. Every call must have its own deadline. An error
-/// is a short description of the cause, taken from a small set so that errors can be grouped.
+/// Starts and stops pods on the system under test.
+///
+/// The implementation must apply a deadline to every call. An error is a short description of the
+/// cause. Use only a few distinct strings, because the report groups errors by their text.
 pub(crate) trait Driver: 'static {
     /// Starts the pod, and returns once it has its address.
     async fn start(&self, pod: &Pod) -> Result<(), String>;

@@ -10,8 +10,8 @@ use crate::Error;
 use crate::cluster::inventory::{self, Inventory};
 use crate::cluster::{Cluster, confirm, names, removal};
 
-/// How many times to check that a run is not active before treating it as ended. A live run needs a
-/// moment to reconnect after a leader change.
+/// A run is treated as ended only if it looks inactive in this many checks. One check is not
+/// enough, because a live run needs a moment to reconnect after a leader change.
 const LOOKS: usize = 12;
 /// The pause between two checks for active runs.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

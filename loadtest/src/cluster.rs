@@ -139,8 +139,8 @@ impl Cluster {
         Client::new(options).map_err(|source| failed("connect", source))
     }
 
-    /// Shows the plan and asks the user to confirm it. Only the first call asks, because that plan
-    /// covers all trials of a search.
+    /// Shows the plan and asks the user to confirm it. Later calls do not ask again, because a
+    /// search runs many trials and its first plan covers them all.
     pub(crate) async fn confirm(&self, plan: &str) -> Result<(), Error> {
         if !self.state().is_confirmed {
             confirm(plan, self.yes).await?;
@@ -168,8 +168,9 @@ impl Cluster {
     }
 }
 
-/// Runs `work`, which must handle signals itself. Call [`Cluster::finish`] afterwards. All spawned
-/// tasks are dropped on return, so no load continues during the clean-up.
+/// Runs `work` on this thread. `work` must handle signals itself, and the caller must call
+/// [`Cluster::finish`] afterwards. All spawned tasks are dropped on return, so no load continues
+/// during the clean-up.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     berth_client::block_on(LocalSet::new().run_until(Box::pin(work)))?
 }
@@ -184,8 +185,8 @@ pub async fn confirm(plan: &str, yes: bool) -> Result<(), Error> {
     if std::io::stdin().is_terminal() {
         note("Continue? [y/N]");
         let (sender, answer) = tokio::sync::oneshot::channel();
-        // Read stdin on a plain thread. The runtime would wait for a blocking task even after
-        // Ctrl-C.
+        // Read stdin on a plain thread instead of a tokio blocking task. The runtime waits for
+        // blocking tasks when it shuts down, so Ctrl-C would not end the program.
         std::thread::spawn(move || drop(sender.send(std::io::stdin().lines().next())));
         let answer = tokio::select! {
             () = interrupted() => return Err(Error::Interrupted),

@@ -20,15 +20,15 @@ use crate::report::timeline::AddressStates;
 use crate::setup::{Prepared, failed};
 use crate::target::container_id;
 
-/// The deadline of each ADD or DEL, as a container runtime would set it. It is longer than a leader
-/// election plus the two seconds that a static address can take to move.
+/// The deadline of each ADD or DEL, like the one that a container runtime would set. It leaves time
+/// for a leader election, plus the two seconds that a static address can take to move to a new pod.
 const DEADLINE: Duration = Duration::from_secs(20);
-/// The least time that must be left of the deadline for a call to be sent. The servers refuse an
+/// A call is sent only if at least this much time remains until its deadline. The servers refuse an
 /// ADD that has less than a second left.
 const LEAST_LEFT: Duration = Duration::from_secs(2);
 const DEADLINE_EXCEEDED: &str = "deadline exceeded";
-/// The servers' limit on concurrent calls per connection. Further calls wait on a semaphore, where
-/// they use little memory.
+/// The servers' limit on concurrent calls per connection. The tester makes further calls wait on a
+/// semaphore before they build their request, so that they use little memory.
 const CALLS_PER_CONNECTION: usize = 512;
 /// The number of gRPC connections over which the calls are spread.
 const CONNECTIONS: usize = 8;
@@ -150,8 +150,8 @@ impl Driver for BerthDriver {
 
     async fn stop(&self, pod: &Pod) -> Result<(), String> {
         self.occupancy(pod).borrow_mut().remove(pod.number);
-        // Record the release before the call. Even if the DEL is never sent, removing the node may
-        // free the address.
+        // Record the release before making the call. The DEL may time out before it is even sent,
+        // and the address can still be freed later, when the node is removed.
         self.book
             .borrow_mut()
             .releasing(&container_id(self.prepared.run, pod.number));

@@ -1,8 +1,9 @@
-//! Estimates how many addresses a scenario needs at its peak if it keeps running. It uses no
-//! servers and no real time.
+//! Estimates how many addresses a scenario would need at its peak if it kept running. This uses no
+//! servers and takes no real time.
 //!
-//! Pods that arrive individually (single pods) are too many to simulate for hours, so a formula
-//! counts them. The other workloads are simulated from their plan.
+//! Some pods arrive one by one at random times; the code calls them single pods. There are too many
+//! of them to simulate for hours, so their number is computed with a formula. All other workloads
+//! are simulated step by step.
 
 mod dry_run;
 
@@ -12,18 +13,20 @@ use crate::scenario::{Churn, replay};
 use crate::setup::ranges;
 use dry_run::{Change, DryRun, Zone};
 
-/// The safety margin on the number of individually arriving pods, in standard deviations. That
-/// number has a Poisson distribution, and exceeds the margin about 0.2% of the time.
+/// A safety margin that is added to the expected number of randomly arriving pods, in standard
+/// deviations. The actual number has a Poisson distribution, and exceeds this margin about 0.2% of
+/// the time.
 const STANDARD_DEVIATIONS: f64 = 3.0;
-/// The number of points in time, across the scenario's rate stages, at which the formula is
-/// evaluated to find its peak.
+/// A scenario can change its arrival rate in stages. To find the peak, the expected number of pods
+/// is computed at this many points in time across those stages.
 const STAGE_SAMPLES: u32 = 1_000;
 
 /// Estimates the scenario's peak use of each subnet and of the nodes.
 pub(crate) fn forecast(churn: &Churn) -> Result<Forecast, Error> {
     let mut steady = churn.clone();
-    // Always include the pods that are already running in the steady state. In a real cluster,
-    // updates and bursts add to them, even if this run starts without them.
+    // Always include the pods that would already be running in a steady state, even if the actual
+    // run starts without them. In a real cluster they would exist, and updates and bursts would
+    // come on top of them.
     steady.standing_pods = Some(true);
     let cooling_ms = match replay::cooling_ms(churn) {
         0 => churn.effective_cooling_ms(),
@@ -56,8 +59,8 @@ pub(crate) fn forecast(churn: &Churn) -> Result<Forecast, Error> {
     })
 }
 
-/// Returns the scenario to simulate: without individually arriving pods or moves of static pods,
-/// and lengthened so that it reaches its peak.
+/// Returns the part of the scenario that is simulated step by step. Randomly arriving pods and
+/// moves of static pods are left out. The scenario is also made long enough to reach its peak.
 fn scheduled_workloads(churn: &Churn, cooling_seconds: f64) -> Churn {
     let mut scheduled = Churn {
         arrivals_per_second: 0.0,
@@ -70,8 +73,9 @@ fn scheduled_workloads(churn: &Churn, cooling_seconds: f64) -> Churn {
         set.moves_per_second = 0.0;
     }
     if scheduled.standing_count() > dry_run::STEPS_MAX as f64 / 4.0 {
-        // Leave out the pods that would remain from earlier bursts. There are so many that they
-        // would fill the memory before the step limit takes effect.
+        // Leave out the pods that would still be running from bursts before the start. There are
+        // too many: they would all be created up front, and would fill the memory before the limit
+        // on steps could stop the simulation.
         scheduled.standing_pods = None;
     }
     // Do not lengthen a replay. It ends with its recorded history, and changing its length would
@@ -85,8 +89,8 @@ fn scheduled_workloads(churn: &Churn, cooling_seconds: f64) -> Churn {
     scheduled
 }
 
-/// Returns a time that is long enough for the repeating workloads to coincide, for each rollout to
-/// finish, and for the drains to reach all nodes.
+/// Returns how long the simulation must run to see the worst case. In this time, the repeating
+/// workloads coincide, each rollout finishes, and the drains reach all nodes.
 fn cycle_seconds(churn: &Churn) -> f64 {
     let periods: Vec<u64> = churn
         .schedules()
@@ -117,8 +121,11 @@ fn cycle_seconds(churn: &Churn) -> f64 {
         .fold((repetitions.unwrap_or(60) * longest) as f64, f64::max)
 }
 
-/// Returns each zone's peak address use. Zones with the same number of nodes differ only by chance,
-/// so they all get the highest peak among them. A replay keeps the peaks of its recorded zones.
+/// Returns each zone's peak address use.
+///
+/// If two zones have the same number of nodes, their simulated peaks differ only by chance. So all
+/// such zones get the highest of their peaks. A replay is the exception: its zones were recorded,
+/// so each keeps its own peak.
 fn zone_peaks(churn: &Churn, zones: &[Zone], cooling_seconds: f64) -> Vec<u64> {
     let peaks: Vec<u64> = zones
         .iter()
@@ -137,8 +144,8 @@ fn zone_peaks(churn: &Churn, zones: &[Zone], cooling_seconds: f64) -> Vec<u64> {
     zones.iter().map(highest).collect()
 }
 
-/// Returns the most addresses in use at one time, given the simulated `changes` plus `share` of the
-/// individually arriving pods.
+/// Returns the highest number of addresses that are in use at one time. It adds up the simulated
+/// `changes` and a fraction (`share`) of the randomly arriving pods.
 fn peak(churn: &Churn, changes: &[Change], share: f64, cooling_seconds: f64) -> u64 {
     let linger_seconds = churn.termination_seconds + cooling_seconds;
     let single_pods = |at_seconds| {

@@ -19,7 +19,8 @@ pub(super) enum Kind {
     Static,
 }
 
-/// A position in a workload, which is filled by one pod after another.
+/// One place in a workload, such as one replica of a Deployment. When its pod is replaced, the new
+/// pod takes the same place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Replica {
     pub(super) kind: Kind,
@@ -89,8 +90,8 @@ impl<'a> Plan<'a> {
                 plan.add_copy(replay, copy, Rc::clone(&zones));
             }
         }
-        // Add the pods that are already running in the steady state last, so that they do not
-        // change the other workloads' random seeds.
+        // Add the pods that are already running when the run starts. Do this last, so that turning
+        // them on or off does not change the other workloads' random seeds.
         plan.add_standing_pods();
         plan
     }
@@ -101,9 +102,9 @@ impl<'a> Plan<'a> {
         let mean = Duration::from_secs_f64(churn.stay_seconds_mean);
         let termination = Duration::from_secs_f64(churn.termination_seconds);
         for _ in 0..churn.standing_single_pods() {
-            // Draw the pod's remaining lifetime. It is either partway through its termination, or
-            // still running. In the second case, the rest of an exponentially distributed lifetime
-            // has the same distribution as a new one.
+            // Choose the pod's remaining lifetime at random. The pod is either partway through its
+            // termination, or still running. Lifetimes are exponentially distributed, so a running
+            // pod's remaining lifetime can be drawn like that of a new pod.
             let mut left = (termination + mean).mul_f64(random.share());
             if left > termination {
                 left = termination + random.exponential(mean);
@@ -205,8 +206,9 @@ impl<'a> Plan<'a> {
             .add_workload(times.map(move |at| Entry::new(seconds(at), step.clone())));
     }
 
-    /// Adds one copy of the replayed history's pods, on the next group of nodes. The last copy may
-    /// include only a fraction of the pods.
+    /// Adds the pods of the replayed history once. A scaled-up replay adds several copies, each on
+    /// its own group of nodes. If the scale is not a whole number, the last copy includes only a
+    /// fraction of the pods.
     fn add_copy(&mut self, replay: &'a Replay, copy: usize, zones: Rc<[usize]>) {
         let churn = self.churn;
         let trace = &*replay.trace;
@@ -293,8 +295,8 @@ fn seconds(seconds: u32) -> Duration {
     Duration::from_secs(seconds.into())
 }
 
-/// Returns the exact number of pods that arrive individually during the run. It reproduces the
-/// plan's random sequence, which uses the first seed for these arrivals.
+/// Returns the exact number of pods that arrive one by one during the run. It generates the same
+/// random arrival times as `Plan`, which uses its first seed for them.
 pub(crate) fn drawn_arrivals(churn: &Churn) -> u64 {
     let random = Random::new(Random::new(churn.seed).number());
     single_arrivals(random, churn)
@@ -302,8 +304,9 @@ pub(crate) fn drawn_arrivals(churn: &Churn) -> u64 {
         .count() as u64
 }
 
-/// Returns the arrival times of the individually arriving pods. With stages, a process of one
-/// arrival per second is rescaled in time to follow the changing rate.
+/// Returns the arrival times of the pods that arrive one by one. If the scenario's rate changes in
+/// stages, arrivals are first generated at one per second. Their times are then stretched or
+/// compressed to follow the changing rate.
 fn single_arrivals(random: Random, churn: &Churn) -> Box<dyn Iterator<Item = Duration> + '_> {
     if churn.stages.is_empty() {
         return Box::new(arrivals(random, churn.arrivals_per_second));

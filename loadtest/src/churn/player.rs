@@ -42,8 +42,9 @@ pub(super) struct Player<D> {
     monitor: Rc<Monitor>,
     scheduler: RefCell<Scheduler>,
     slots: RefCell<HashMap<Replica, Rc<Mutex<Slot>>>>,
-    /// True if the ADDs of the initial pods are reported separately. It is false for scenarios that
-    /// older releases could also run, whose reports count them with the other ADDs.
+    /// True if the ADDs of the initial pods are reported separately from the other ADDs. Older
+    /// releases of the load tester counted them together. So this is false for scenarios that those
+    /// releases could also run, which keeps the reports comparable.
     counts_initial_apart: bool,
     termination: Duration,
     /// The tasks of the pods that are still terminating while their replacements run, keyed by
@@ -84,8 +85,8 @@ impl<D: Driver> Player<D> {
             if due > Instant::now() {
                 sleep_until(due).await;
             }
-            // Yield to the runtime regularly. A tester that has fallen behind never sleeps, but
-            // must still process answers and signals.
+            // Yield to the runtime regularly. If the tester has fallen behind its schedule, this
+            // loop never sleeps, but answers and signals must still be processed.
             consume_budget().await;
             tasks.spawn_local(async move { player.perform(step, due).await });
             while let Some(ended) = tasks.try_join_next() {
@@ -259,8 +260,8 @@ impl<D: Driver> Player<D> {
         }
     }
 
-    /// Takes the pod out of its slot, and terminates it in the background. The replacement can
-    /// start at once, because only a StatefulSet waits for the old pod.
+    /// Takes the pod out of its slot, and terminates it in the background, so that its replacement
+    /// can start at once. In Kubernetes, only a StatefulSet waits for the old pod to end.
     async fn terminate(self: &Rc<Self>, slot: &mut Slot) {
         let Some(pod) = slot.pod.filter(|_| !self.termination.is_zero()) else {
             return self.vacate(slot).await;

@@ -37,8 +37,9 @@ impl Scheduler {
         }
     }
 
-    /// Places a new pod on the first node with room, searching from `offset` nodes after `near`. A
-    /// static pod stays in the zone of `near`. Returns `None` if no node has room.
+    /// Places a new pod on the first node that has room. The search starts at the node with index
+    /// `near + offset`. A static pod must stay in the same zone as the node `near`. Returns `None`
+    /// if no node has room.
     pub(super) fn place(&mut self, replica: Replica, near: usize, offset: usize) -> Option<Pod> {
         let zone = self.nodes[near].zone;
         let node = self.find(near + offset, |node| {

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, HashSet};
 
 use berth_proto::v1::StateCounts;
 
-/// Tracks the pods that have an address in one subnet, and their peak number. The peak is needed
-/// because a burst can start and end between two samples from the servers.
+/// Tracks the pods that have an address in one subnet, and the highest number of them. The servers'
+/// counts are only sampled now and then, so they can miss a short burst entirely.
 #[derive(Default)]
 pub(super) struct Occupancy {
     pods: HashSet<u64>,
@@ -22,8 +22,8 @@ pub(super) fn fuller_family(families: &[StateCounts]) -> Option<BTreeMap<String,
         .min_by_key(|states| states["free"].saturating_add(states["idle"]))
 }
 
-/// Returns the number of addresses in each state. Other states are left out, because they occur
-/// only with a cloud or after a recovery.
+/// Returns the number of addresses in each of five states. The servers have further states, which
+/// are left out because they occur only with a cloud or after a disaster recovery.
 fn states(counts: &StateCounts) -> BTreeMap<String, u64> {
     let states = [
         ("bound", &counts.bound),
@@ -51,13 +51,14 @@ impl Occupancy {
         self.pods.remove(&pod);
     }
 
-    /// Raises the `bound` count in a sample from the servers to the peak seen since the last
-    /// sample, and lowers the other counts to match.
+    /// Corrects a sample of the servers' address counts, which may have missed a short burst. The
+    /// number of addresses in use (`bound`) is raised to the peak since the last sample. The other
+    /// counts are lowered by the same total.
     pub(super) fn apply_peak(&mut self, states: &mut BTreeMap<String, u64>) {
         let peak = std::mem::replace(&mut self.peak, self.pods.len()) as u64;
         let mut bound = states.get("bound").copied().unwrap_or(0);
-        // Take the difference from the recently released addresses first, so that no address is
-        // counted twice.
+        // The pods of the burst have just released their addresses, so take from those states
+        // first. Otherwise the same address would be counted as both bound and released.
         for state in ["cooling", "held", "free", "idle"] {
             if let Some(count) = states.get_mut(state) {
                 let moved = peak.saturating_sub(bound).min(*count);

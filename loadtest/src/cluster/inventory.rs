@@ -16,8 +16,8 @@ pub(super) const PAGE_SIZE: u32 = 500;
 pub(crate) struct Inventory {
     pub(crate) vswitches: Vec<v1::VSwitch>,
     pub(crate) nodes: Vec<v1::Node>,
-    /// The leader's report on who uses the cluster. `None` if the leader is too old to isolate load
-    /// tests from real workloads.
+    /// The leading server's report on who uses the cluster. It is `None` if that server is too old
+    /// to keep load tests apart from real workloads.
     pub(crate) status: Option<v1::GetLoadTestStatusResponse>,
 }
 
@@ -30,8 +30,8 @@ impl Inventory {
         })
     }
 
-    /// Returns true if anything other than load tests uses the cluster. A connected operator counts
-    /// too, because a new install may have no subnets or nodes yet.
+    /// Returns true if anything other than load tests uses the cluster. A connected Berth operator
+    /// counts as a user, because a new installation may not have any subnets or nodes yet.
     pub(crate) fn is_shared(&self) -> bool {
         let mut reporting = self
             .status

@@ -132,8 +132,8 @@ async fn first_exit(servers: &mut [Server]) -> Error {
     }
 }
 
-/// A reserved TCP port. The socket is bound but not listening, so the kernel does not hand the port
-/// to another process, while berthd can still listen on it.
+/// A TCP port that is reserved for a local server. The socket is bound but not listening. That
+/// keeps the kernel from giving the port to another process, but still lets berthd listen on it.
 struct Port {
     address: SocketAddr,
     _socket: TcpSocket,

@@ -6,7 +6,8 @@ use berth_proto::v1::{Node, VSwitch};
 /// The name prefix that is reserved for load tests. The servers isolate zones, nodes and clusters
 /// with this prefix from the real ones.
 const RESERVED: &str = "berth-loadtest-";
-/// The name prefixes of the objects that runs leave in place on a cluster that only load tests use.
+/// The name prefixes of objects that are not removed after a run. A run leaves its objects in place
+/// only if nothing but load tests uses the cluster.
 const KEPT: [&str; 3] = ["load", "storm", "plugins"];
 /// The name of the simulated Kubernetes cluster in runs that leave their objects in place.
 pub(crate) const KEPT_CLUSTER: &str = "load";
@@ -37,8 +38,8 @@ pub(crate) fn identity(node: &str) -> String {
     format!("machine-of-{node}")
 }
 
-/// Returns the cluster name under which a run keeps a stream open, to show that it is still using
-/// `prefix`.
+/// Returns the cluster name with which a run shows that it is still active. The run keeps a stream
+/// to the servers open under this name, which contains the run's `prefix`.
 pub(crate) fn presence(prefix: &str) -> String {
     format!("{}-uses-{prefix}", temporary())
 }

@@ -1,5 +1,6 @@
-//! Marks a run as active by keeping an empty `ReportFacts` stream open to the servers, which
-//! `clean` checks for. This needs no clock and adds nothing to the ledger's history.
+//! Marks a run as active, so that `berth-loadtest clean` leaves its objects alone. The run keeps an
+//! empty `ReportFacts` stream open, and `clean` asks the servers which streams are open. This needs
+//! no clock and adds nothing to the ledger's history.
 
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use crate::error::{Error, failed};
 /// The pause before a closed stream is opened again, for example after a leader change.
 const REOPEN_AFTER: Duration = Duration::from_millis(100);
 
-/// Keeps the stream that marks a run as active open until it is dropped. The stream has its own
-/// thread, because a busy run would not answer the server's pings in time.
+/// Marks a run as active by keeping a stream to the servers open, until this value is dropped. The
+/// stream has its own thread, because a busy run would not answer the server's pings in time.
 #[derive(Debug)]
 pub(super) struct Presence(Option<(oneshot::Sender<()>, JoinHandle<()>)>);
 

@@ -13,12 +13,12 @@ use crate::error::{Error, failed};
 const NODES_TOGETHER: usize = 16;
 /// The most concurrent calls when releasing a node's pods or deleting claims.
 const CALLS_TOGETHER: usize = 32;
-/// The most pods that a node may have when it is removed directly. The removal is a single ledger
-/// event that real ADDs must wait behind, so the pods of a larger node are released one by one
-/// first.
+/// If a node has more pods than this, they are released one by one before the node is removed.
+/// Removing a node releases all its pods in a single ledger event, and a large event would delay
+/// the ADDs of real pods.
 const PODS_PER_EVENT_MAX: u32 = 256;
-/// The most attempts to remove a run's objects. A call that was in flight when the run stopped can
-/// still take effect after the first attempt.
+/// The maximum number of attempts to remove a run's objects. One attempt may not be enough: a call
+/// that was in flight when the run stopped can create an object afterwards.
 const PASSES: usize = 3;
 
 /// Removes all objects with this name prefix. It succeeds only once the leader no longer lists any
