@@ -1,8 +1,12 @@
 //! Implements `berthctl import terway`, which migrates nodes from the Terway CNI plugin to Berth.
 //!
-//! For each node, the import checks for conflicts, creates Berth's objects, stops Terway from
-//! managing the node, and only then adopts the node's ENIs. The servers read the ENIs from the
-//! cloud themselves, and get a report from the node's agent.
+//! For each node, the import takes these steps in order:
+//! 1. Check for conflicts.
+//! 2. Create Berth's objects.
+//! 3. Stop Terway from managing the node.
+//! 4. Adopt the node's ENIs, which means that Berth takes them over.
+//!
+//! The servers read the ENIs from the cloud themselves, and get a report from the node's agent.
 
 mod annotations;
 mod config;
@@ -45,11 +49,11 @@ pub struct Terway {
     /// Only this node; may be repeated [default: all]
     #[arg(long = "node", value_name = "NAME", value_delimiter = ',')]
     nodes: Vec<String>,
-    /// Change nothing, and list every conflict, every setting without an equivalent, and every pod
-    /// that needs a restart or could not start again
+    /// Change nothing. List every conflict, every setting without an equivalent in Berth, and every
+    /// pod that needs a restart or would fail to start again
     #[arg(long)]
     dry_run: bool,
-    /// Stop Terway on each node just before its import, with the label
+    /// Stop Terway on each node just before that node is imported, by setting the label
     /// k8s.aliyun.com/ignore-by-terway
     #[arg(long)]
     stop_terway: bool,
@@ -66,13 +70,13 @@ struct Import<'a> {
     hand_over: HandOver<'a>,
     survey: Survey,
     report: TerwayImport,
-    /// In a dry run, the import request of one representative node for each combination of pool,
-    /// zone and instance type.
+    /// In a dry run, one node's import request for each combination of pool, zone and instance
+    /// type. The check of the detached ENIs treats these nodes as already imported.
     samples: BTreeMap<[String; 3], ImportEnisRequest>,
 }
 
 impl Terway {
-    /// Imports the selected nodes. Once no node uses Terway any more, it also imports the fixed
+    /// Imports the selected nodes. If no node uses Terway afterwards, also imports the fixed
     /// addresses whose ENIs are not attached to a node.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let kubectl = Kubectl::new(None);
@@ -194,9 +198,11 @@ impl Import<'_> {
         ))
     }
 
-    /// Imports the fixed addresses whose ENIs are not attached to any node. This happens only after
-    /// the last node, because their pods could otherwise restart on a node that Terway still
-    /// manages.
+    /// Imports the fixed addresses whose pods are not running, and whose ENIs are therefore not
+    /// attached to any node.
+    ///
+    /// This happens only after the last node has been imported. Before that, such a pod could
+    /// restart on a node that Terway still manages.
     async fn detached(&mut self, is_last: bool) -> Result<(), Error> {
         let mut plan = Plan::of_detached(&self.survey);
         if plan.pod_enis.is_empty() || !is_last {

@@ -74,9 +74,9 @@ impl Whereabouts {
     /// Runs the import. It creates the vSwitches, freezes Whereabouts, adopts the pods' addresses,
     /// and switches the networks to Berth if `--switch` was given.
     pub async fn run(mut self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        // Create the vSwitches without a zone by default, like those that a
-        // NetworkAttachmentDefinition creates. If a vSwitch had a zone, the primary pod network
-        // would fall back to it when its own subnets are full.
+        // By default, create the vSwitches without a zone, as Berth does when it creates one for a
+        // NetworkAttachmentDefinition. With a zone, the primary pod network would take addresses
+        // from such a vSwitch when its own subnets are full.
         if self.options.zone == "default" {
             self.options.zone.clear();
         }
@@ -125,8 +125,8 @@ impl Whereabouts {
     ) -> Result<(), Error> {
         let kubectl = Kubectl::new(None);
         let survey = Survey::read(&kubectl)?;
-        // Read Berth's state after listing the pods, so that it includes every address that Berth
-        // itself has assigned to one of them.
+        // List the pods first, and only then read Berth's state. If Berth itself has assigned an
+        // address to one of these pods, the state is then sure to include it.
         let known = ledger.read().await?;
         let (mut plans, _) = survey.plans(&self.networks, &known)?;
         for (before, _) in frozen {
@@ -197,7 +197,7 @@ impl Whereabouts {
 
 impl Survey {
     /// Reads the NetworkAttachmentDefinitions, Whereabouts' records and the pods. The pods are read
-    /// last, so that every existing pod that a pool refers to is included.
+    /// last, so that a pod that has just got an address from a pool is not missing from the list.
     fn read(kubectl: &Kubectl) -> Result<Self, Error> {
         let mut findings = Vec::new();
         Ok(Self {

@@ -36,7 +36,7 @@ pub struct SubnetReport {
     /// The number of addresses that Berth has assigned to their pods, in this import or an earlier
     /// one.
     pub adopted: usize,
-    /// The number of addresses that pods have and Berth has not adopted yet.
+    /// The number of addresses that pods have, but that Berth has not taken over yet.
     pub to_adopt: usize,
     /// The state of the subnet's import: "ready", "blocked", "imported", "frozen" or "switched".
     pub state: &'static str,
@@ -62,8 +62,8 @@ pub enum Kind {
     Duplicate,
     /// Berth cannot take over the address or subnet.
     Conflict,
-    /// A pod has an address that the old IP address manager has not recorded, and so could assign
-    /// again.
+    /// A pod has an address that the old IP address manager has not recorded. That manager could
+    /// therefore give the address to a second pod.
     Untracked,
     /// The old IP address manager has recorded an address for a pod that does not have it.
     Leak,

@@ -18,8 +18,9 @@ const EXCLUSIVE_LABEL: &str = "k8s.aliyun.com/exclusive-mode-eni-type";
 /// The address of the NodeLocal DNS cache. It needs no extra setting, because Berth's pods reach it
 /// through their node by default.
 const NODE_LOCAL_DNS: &str = "169.254.20.10/32";
-/// The Terway keys that need no advice even though they have no [`pool_flag`]. They are either used
-/// to build the pool, or Berth determines their values by itself.
+/// The Terway keys for which the user needs no advice, in addition to those that have a
+/// [`pool_flag`]. Either the import uses the key to build the node pool, or Berth determines the
+/// value by itself.
 const CARRIED_OVER: &str = "vswitches vswitch_selection_policy enable_eni_trunking ip_stack region_id service_cidr version cniversion name type";
 
 #[derive(Debug, Default)]
@@ -154,8 +155,9 @@ impl Config {
         {
             tags[key] = value.clone();
         }
-        // Map every policy other than "random" to "most", because Terway's "ordered" also picks the
-        // vSwitch with the most free addresses.
+        // Terway's selection policy "random" stays "random". Every other policy becomes "most",
+        // which picks the vSwitch with the most free addresses. Despite its name, Terway's
+        // "ordered" does the same.
         let is_random = ["", "random"].contains(&text(&self.daemon["vswitch_selection_policy"]));
         let choice = if is_random { "random" } else { "most" };
         let mut spec = json!({"mode": self.mode().0, "vSwitchOptions": self.vswitches(), "vSwitchSelectionPolicy": choice, "eniTags": tags});
@@ -178,8 +180,9 @@ impl Config {
         }
     }
 
-    /// Returns advice and conflicts for the Terway settings that do not carry over. The messages
-    /// include only the values needed for Berth's Helm chart, because other values may be secret.
+    /// Returns advice and conflicts for the Terway settings that do not carry over to Berth. A
+    /// setting's value may be secret, so a message only quotes it if the user must copy it into a
+    /// Helm value.
     pub fn findings(&self) -> Vec<Finding> {
         let (own, chained): (Vec<_>, Vec<_>) = self
             .plugins

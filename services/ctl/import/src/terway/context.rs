@@ -7,8 +7,9 @@ use serde_json::Value;
 use super::survey::{Survey, namespace};
 use berthctl_common::kubernetes::json::{items, name, text};
 
-/// Converts each of Terway's PodNetworking rules to an API request. If Berth has a PodNetworking
-/// with the same name, that one is used instead, as the operator also does.
+/// Converts each of Terway's PodNetworking rules to an API request. If Berth already has a
+/// PodNetworking with the same name, Berth's version is converted instead. The operator follows the
+/// same precedence.
 pub fn rules(survey: &Survey) -> Vec<SetPodNetworkingRequest> {
     let originals = survey.pod_networkings.iter();
     originals

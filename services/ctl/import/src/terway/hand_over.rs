@@ -70,9 +70,11 @@ impl HandOver<'_> {
             .await
     }
 
-    /// Creates the missing PodNetworking rules directly through the API. The operator would only
-    /// apply its copies of them at its next retry, and a pod that started before then would get the
-    /// pool's vSwitch and security groups instead.
+    /// Creates the missing PodNetworking rules directly through the servers' API.
+    ///
+    /// The operator also copies Terway's rules, but would only apply them at its next retry. A pod
+    /// that started before then would get the node pool's vSwitch and security groups instead of
+    /// the rule's.
     async fn create_rules(&self, plan: &Plan) -> Result<(), Error> {
         let client = self.session.client();
         let known = client
@@ -155,16 +157,20 @@ impl HandOver<'_> {
         self.kubectl.run(&arguments).map(drop)
     }
 
-    /// Deletes Terway's own Node object for `node`. With central IPAM, Terway's controller manages
-    /// the node's ENIs as long as this object exists, regardless of labels. The controller removes
-    /// the finalizer once it has stopped managing them, and deletes no ENIs.
+    /// Deletes Terway's own Node object for `node`, so that Terway's controller stops managing the
+    /// node's ENIs.
+    ///
+    /// In Terway's central IPAM mode, the controller manages them as long as this object exists,
+    /// regardless of labels. It removes the object's finalizer once it has stopped, and does not
+    /// delete the ENIs.
     pub fn release_node(&self, survey: &Survey, node: &str) -> Result<(), Error> {
         self.delete("nodes", &[node], !survey.has_controller())
     }
 
-    /// Deletes Terway's PodENI and NetworkInterface objects for adopted ENIs, after removing their
-    /// finalizers. Terway's controller is stopped at this point, and the finalizers would make it
-    /// delete the ENIs when it starts again.
+    /// Deletes Terway's PodENI and NetworkInterface objects for the ENIs that Berth has taken over.
+    ///
+    /// We remove the objects' finalizers first. Terway's controller is stopped at this point. If
+    /// the finalizers stayed, the controller would delete the ENIs when it starts again.
     pub fn forget_pod_enis(&self, objects: &[Value]) -> Result<(), Error> {
         for object in objects {
             for eni in

@@ -18,8 +18,9 @@ use berthctl_common::kubernetes::json::{items, name, text};
 
 /// The label that chooses a node's pool.
 pub const POOL_LABEL: &str = "berth.io/pool";
-/// The shortest time for which an imported fixed address is kept after its pod is gone. It is both
-/// Berth's minimum and the time that Terway's `pod-ip-reservation` uses.
+/// The shortest time for which an imported fixed address is kept after its pod is gone. Berth
+/// accepts no shorter time, and Terway's `pod-ip-reservation` annotation keeps an address for
+/// exactly this long.
 const TTL_MIN: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
@@ -34,12 +35,13 @@ pub struct Plan {
     pub is_dual_stack: bool,
     /// Terway's PodENI objects. They must be deleted once Berth has adopted their ENIs.
     pub pod_enis: Vec<Value>,
-    /// The conflicts that concern PodENI objects. They are kept separate, because they can appear
-    /// until Terway has stopped, and still apply when an import is repeated.
+    /// The conflicts that concern Terway's PodENI objects. They are kept apart from `findings` for
+    /// two reasons. New ones can appear at any time until Terway has stopped, and they still apply
+    /// when a node is imported again.
     pub pod_eni_conflicts: Vec<String>,
     pub findings: Vec<Finding>,
-    /// The pods that need a restart according to Terway's configuration. This is only used if there
-    /// is no report from the node's agent, which is more accurate.
+    /// The pods that need a restart, judging by Terway's configuration. The report from the node's
+    /// agent is more accurate, so this list is only used if there is no such report.
     restarts: Vec<String>,
     has_ebpf: bool,
 }

@@ -219,8 +219,8 @@ impl Survey {
             .filter(|pod| pod["spec"]["nodeName"].is_null());
         found.extend(unplaced.filter_map(|pod| annotations::bandwidth(self, pod, false)));
         found.extend(self.running().filter_map(annotations::not_honoured));
-        // Take only the advice on settings from the cluster-wide configuration. Its conflicts are
-        // reported for each node that they block.
+        // From Terway's cluster-wide configuration, take only the advice on settings. Leave out its
+        // conflicts, because they are already reported for each node that they block.
         let config = Config::of(self, &Value::Null)
             .unwrap_or_default()
             .findings();

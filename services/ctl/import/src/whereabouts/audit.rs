@@ -1,8 +1,8 @@
 //! Compares Whereabouts' pools and reservations with the addresses that the pods actually have.
 //! This module does no I/O.
 //!
-//! A pod's status is authoritative. The pools only contribute the sandbox ID, and the addresses of
-//! pods that do not show theirs yet.
+//! If they disagree, we trust the pod's status. We use the pools for only two things: the ID of a
+//! pod's sandbox, and the addresses of pods whose status does not show them yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,8 +18,9 @@ use crate::report::takeover::Kind;
 pub(super) const PODS_DECIDE: &str =
     "the import uses the addresses that the pods report, so no action is needed";
 
-/// Maps "NAMESPACE/NAME" to each pod and its interfaces. A pod whose status cannot be parsed has no
-/// interfaces, so the addresses that the pools record for it are adopted.
+/// Maps "NAMESPACE/NAME" to each pod and its interfaces. If a pod's status cannot be parsed, the
+/// pod is listed without interfaces. The import then uses the addresses that Whereabouts' pools
+/// record for it.
 pub(super) struct Pods<'a>(BTreeMap<String, (&'a Pod, Vec<Interface>)>);
 
 /// An address that is recorded in a Whereabouts pool.
@@ -34,8 +35,8 @@ struct Recorded<'a> {
 /// The interfaces and addresses that appear in the pods' statuses.
 #[derive(Default)]
 struct Shown<'a> {
-    /// Maps each pod and interface name to whether a Whereabouts pool or Berth confirms the
-    /// interface's addresses.
+    /// Has an entry for each pod and interface name. The value is true if a Whereabouts pool or
+    /// Berth also records an address of that interface.
     interfaces: BTreeMap<(&'a str, &'a str), bool>,
     addresses: BTreeSet<IpAddr>,
 }
@@ -47,8 +48,8 @@ impl<'a> Pods<'a> {
     }
 }
 
-/// Compares the pools of one group of NetworkAttachmentDefinitions with the pods. Adds the
-/// attachments to import, and any problems, to `plan`.
+/// Compares the Whereabouts pools of one group of NetworkAttachmentDefinitions with the pods. Adds
+/// the pod interfaces to import to `plan`, along with any problems.
 pub(super) fn compare(
     group: &Group,
     (records, pods): (&Records, &Pods),
@@ -103,8 +104,9 @@ pub(super) fn compare(
             plan.attachments.push(attachment);
         }
     }
-    // Also consider addresses that only have a reservation, if their pod shows no interfaces yet.
-    // Whereabouts assigns an address even if it could write only the reservation and not the pool.
+    // Whereabouts records each address twice, in a pool and in a reservation object. It assigns the
+    // address even if it could only write the reservation. So also consider an address that has
+    // only a reservation, if its pod shows no interfaces yet.
     only_reserved.retain(|one| {
         let pod = pods.0.get(&one.entry.podref);
         pod.is_some_and(|(_, interfaces)| interfaces.is_empty())
@@ -134,9 +136,10 @@ fn attachment<'a>(
     Some((attachment, definition))
 }
 
-/// Sets the attachment's real network name and container ID from the pool entry, if it has an ID.
-/// With the same key as the container runtime, a DEL or a newer sandbox releases the addresses
-/// immediately.
+/// If the pool `entry` has a container ID, gives `attachment` that ID and the real network name.
+///
+/// Berth then knows the interface under the same key as the container runtime does. So a CNI DEL,
+/// or a newer sandbox of the pod, releases the addresses immediately.
 fn name_sandbox(attachment: &mut Attachment, definition: &Definition, entry: &Entry) {
     if !entry.id.is_empty() {
         attachment.network.clone_from(&definition.network);
@@ -144,8 +147,8 @@ fn name_sandbox(attachment: &mut Attachment, definition: &Definition, entry: &En
     }
 }
 
-/// Handles the pool entries whose address does not appear in any pod's status. Each is either a
-/// leak, or belongs to a sandbox that is still being set up.
+/// Handles the pool entries whose address does not appear in any pod's status. Each such entry is
+/// either a leak, or an address of a sandbox that is still being set up.
 fn compare_rest<'a>(
     rest: impl Iterator<Item = Recorded<'a>>,
     pods: &Pods,
@@ -202,8 +205,9 @@ fn compare_rest<'a>(
     }
     for attachment in starting.into_values() {
         let (name, address) = (attachment.name(), Some(attachment.addresses[0]));
-        // Skip a dual-stack sandbox that has only one of its addresses. The frozen pool refuses the
-        // other one, so this sandbox will never start.
+        // Skip a dual-stack sandbox that has got only one of its two addresses. The import has
+        // frozen Whereabouts' pools, so the sandbox cannot get the second address and will never
+        // start.
         if attachment.addresses.len() < plan.subnets.len() && !plan.is_impossible {
             plan.note(
                 Kind::Leak,
