@@ -16,8 +16,8 @@ use berthctl_common::kubernetes::kubectl::Kubectl;
 
 const PATH: &str = "/apis/k8s.cni.cncf.io/v1/network-attachment-definitions";
 const BERTH: &str = "berth-cni";
-/// On a NetworkAttachmentDefinition: its configuration from before the switch to Berth, for the way
-/// back.
+/// The annotation in which the import saves a NetworkAttachmentDefinition's original configuration,
+/// so that a user can switch it back to Whereabouts.
 const ORIGINAL: &str = "berth.io/whereabouts-config";
 
 /// A NetworkAttachmentDefinition that gets its addresses from Whereabouts, or did so before it was
@@ -80,8 +80,8 @@ struct Range {
     exclude: Vec<String>,
 }
 
-/// Reads all NetworkAttachmentDefinitions that use Whereabouts or used to. One that cannot be
-/// parsed is reported in `findings` instead.
+/// Reads all NetworkAttachmentDefinitions that use Whereabouts, or that used it before they were
+/// switched to Berth. If a definition cannot be parsed, it is left out and reported in `findings`.
 pub(super) fn read_all(
     kubectl: &Kubectl,
     findings: &mut Vec<Finding>,
@@ -243,8 +243,9 @@ impl Definition {
 }
 
 impl Ipam {
-    /// Returns true if a `range_start`, `range_end` or `exclude` has no valid range to apply to.
-    /// Whereabouts ignores such keys, but `berth-cni` would reject them after the switch.
+    /// Returns true if a `range_start`, `range_end` or `exclude` key does not fit any valid range.
+    /// For example, `range_start` may lie outside the CIDR. Whereabouts ignores such keys, but
+    /// `berth-cni` would reject them after the switch.
     fn has_stray_limit(&self) -> bool {
         let top = &self.range;
         let has_limits =

@@ -1,9 +1,12 @@
-//! Stops Whereabouts from assigning addresses. An admission policy only allows its pools to shrink,
-//! and rejects new reservations.
+//! Stops Whereabouts from assigning addresses, by installing a Kubernetes admission policy. The
+//! policy has two rules: Whereabouts' pools may only shrink, and no new reservations may be
+//! created.
 //!
-//! Both rules are needed, because Whereabouts ignores a rejected pool update if it can still write
-//! the address's reservation. Editing the NetworkAttachmentDefinitions would not be enough, because
-//! an ADD that has already read the old definition may wait minutes for Whereabouts' lock.
+//! Both rules are needed. If only the pool update were rejected, Whereabouts would still assign the
+//! address as long as it could write the reservation.
+//!
+//! Editing the NetworkAttachmentDefinitions would not be enough. A CNI ADD that has already read
+//! the old definition may wait minutes for Whereabouts' lock, and then assign an address.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -22,16 +25,17 @@ const LABEL: &str = "berth.io/import";
 /// unchanged. In Whereabouts, every ADD adds or changes an allocation, and a DEL removes one.
 const ONLY_SHRINKS: &str = "!has(object.spec.allocations) || size(object.spec.allocations) == 0 || oldObject != null && has(oldObject.spec.allocations) && \
     (size(object.spec.allocations) < size(oldObject.spec.allocations) || object.spec.allocations == oldObject.spec.allocations)";
-/// How long the admission policy must keep rejecting test writes before it counts as active
-/// everywhere. Each API server reloads policies once a second, and a test write reaches only one of
-/// them.
+/// How long the admission policy must keep rejecting our test writes before we consider it active.
+/// One rejection is not enough, because a test write reaches only one API server. Each API server
+/// reloads its policies once a second.
 const SETTLED_AFTER: Duration = Duration::from_secs(3);
 /// The interval between test writes that check whether the admission policy is active.
 const PROBE_EVERY: Duration = Duration::from_millis(300);
 /// The longest time to wait for the admission policy to become active.
 const IN_EFFECT_WITHIN: Duration = Duration::from_secs(60);
-/// The maximum number of per-node slices of a range that the policy lists. There is one slice per
-/// node, and Kubernetes supports at most 5,000 nodes.
+/// Whereabouts can split a range into one slice per node, each with its own pool. This is the
+/// maximum number of slices that the admission policy lists. Kubernetes supports at most 5,000
+/// nodes.
 const SLICES_MAX: usize = 5_000;
 
 /// Returns the name of the admission policy that freezes this plan's pools. The policy's binding
@@ -141,8 +145,8 @@ fn objects(group: &Group, plan: &Plan) -> [Value; 2] {
     let policy = json!({
         "matchConstraints": {"resourceRules": rules},
         "matchConditions": [{"name": "subnet", "expression": is_ours}],
-        // Reject with `Forbidden`, because Whereabouts would retry immediately after the default
-        // reason, `Invalid`.
+        // Reject with the reason `Forbidden`. With the default reason, `Invalid`, Whereabouts would
+        // retry immediately.
         "validations": [{"expression": format!("{is_pool} && ({ONLY_SHRINKS})"), "message": message, "reason": "Forbidden"}],
     });
     [
@@ -181,8 +185,9 @@ fn pools(group: &Group) -> String {
     )
 }
 
-/// Returns a CEL expression that matches the reservations for the group's addresses. It parses each
-/// reservation's name, which is the only place where the address appears. It needs Kubernetes 1.31.
+/// Returns a CEL expression that matches Whereabouts' reservations for the group's addresses. The
+/// expression parses the address from the reservation's name, because it appears nowhere else in
+/// the object. The expression needs Kubernetes 1.31.
 fn reservations(group: &Group) -> String {
     let mut tests = BTreeSet::new();
     for definition in &group.definitions {

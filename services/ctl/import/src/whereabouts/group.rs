@@ -17,8 +17,9 @@ pub(super) struct Group {
     pub pools: Vec<Pool>,
 }
 
-/// Groups the definitions in `names`, together with any others that share their addresses. If
-/// `names` is empty, all definitions are grouped.
+/// Selects the NetworkAttachmentDefinitions in `names`, and any others that share addresses with
+/// them. Returns them in groups with overlapping subnets. If `names` is empty, all definitions are
+/// selected.
 pub(super) fn of(
     all: &[Definition],
     names: &[String],
@@ -71,8 +72,8 @@ pub(super) fn of(
     Ok(groups.into_iter().map(group).collect())
 }
 
-/// Splits the definitions into connected components, so that definitions in different components
-/// are never related.
+/// Splits the definitions into groups. Two definitions are in the same group if `are_related` links
+/// them, directly or through other definitions.
 fn connected(
     all: Vec<&Definition>,
     are_related: impl Fn(&Definition, &Definition) -> bool,
@@ -87,8 +88,9 @@ fn connected(
     parts
 }
 
-/// Returns true if `pool` belongs to `definition`. The pool for a node's slice is matched by its
-/// name's prefix, because the node's name comes between the `network_name` and the range.
+/// Returns true if `pool` belongs to `definition`. We normally compare the pool's whole name. But
+/// the name of a per-node pool also contains the node's name, so for such a pool we compare only
+/// the `network_name` at its start.
 fn owns(definition: &Definition, pool: &Pool) -> bool {
     let is_slice = definition.slice == Some(pool.subnet.cidr.prefix_len())
         && pool.name.starts_with(&definition.space);
@@ -167,8 +169,9 @@ impl Group {
         plan
     }
 
-    /// Adds a note to `plan` for each restriction of an existing vSwitch that would forbid
-    /// something that Whereabouts has allowed.
+    /// If the plan uses an existing vSwitch, that vSwitch may be stricter than Whereabouts was. It
+    /// may exclude addresses, or admit only some namespaces. Adds a note to `plan` for each such
+    /// restriction.
     pub(super) fn note_vswitch_limits(&self, known: &Known, plan: &mut Plan) {
         let Some(row) = known.vswitches.iter().find(|row| row.name == plan.vswitch) else {
             return;

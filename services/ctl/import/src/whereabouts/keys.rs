@@ -1,8 +1,8 @@
 //! Handles the differences in how Whereabouts and `berth-cni` read a configuration. This module
 //! does no I/O.
 //!
-//! Whereabouts accepts keys in any letter case, and ignores unknown keys. `berth-cni` might reject
-//! those keys, or act on them.
+//! Whereabouts accepts keys in any letter case, and ignores keys that it does not know. After the
+//! switch, `berth-cni` might reject such a key, or act on one that had no effect before.
 
 use berth_address::parse;
 use serde_json::{Map, Value};
@@ -36,7 +36,8 @@ const RANGE_KEYS: [&str; 4] = ["range", "range_start", "range_end", "exclude"];
 const ROUTE_KEYS: [&str; 7] = ["dst", "gw", "mtu", "advmss", "priority", "table", "scope"];
 const DNS_KEYS: [&str; 4] = ["nameservers", "domain", "search", "options"];
 
-// This list of CNI versions and the three constants below repeat the limits of `berth-cni`.
+// This list of CNI versions and the next three constants are copies of the limits that `berth-cni`
+// enforces.
 const VERSIONS: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
 /// The maximum length of a network name that `berth-cni` accepts.
 const NAME_BYTES_MAX: usize = 63;

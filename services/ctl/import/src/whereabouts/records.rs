@@ -49,8 +49,8 @@ pub(super) struct PoolSpec {
     allocations: Option<BTreeMap<String, Entry>>,
 }
 
-/// Returns the prefix of the names of Whereabouts' pools and reservations for the `network_name`
-/// `space`.
+/// Returns the prefix that Whereabouts puts on the names of its pools and reservations. `space` is
+/// the value of its `network_name` setting.
 pub(super) fn name_prefix(space: &str) -> String {
     match space {
         "" => String::new(),
@@ -76,8 +76,9 @@ impl Records {
         Ok(Self::of(pools, reservations.unwrap_or_default(), findings))
     }
 
-    /// Parses the pools and reservations. An invalid pool or entry is skipped and reported in
-    /// `findings`. The affected pod's address is still adopted, from the pod's status.
+    /// Parses Whereabouts' pools and reservations. An invalid pool or entry is skipped and reported
+    /// in `findings`. The import still takes over the affected pod's address, because it also reads
+    /// the pod's status.
     pub(super) fn of(
         pools: Vec<Object<PoolSpec>>,
         reservations: Vec<Object<Entry>>,
@@ -130,8 +131,8 @@ impl Records {
         records
     }
 
-    /// Returns the reserved addresses for the `network_name` `space`, each with the pod that it is
-    /// reserved for.
+    /// Returns the addresses that Whereabouts has reserved, each with the pod that it is reserved
+    /// for. Only reservations whose `network_name` is `space` are included.
     pub(super) fn reservations(&self, space: &str) -> BTreeMap<IpAddr, &Entry> {
         let prefix = name_prefix(space);
         let own = self.reservations.iter().filter_map(|(name, entry)| {
