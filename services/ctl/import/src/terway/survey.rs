@@ -19,7 +19,8 @@ pub const IGNORE_LABEL: &str = "k8s.aliyun.com/ignore-by-terway";
 pub const ENI_CONFIG: &str = "eni-config";
 const API: &str = "/apis/network.alibabacloud.com/v1beta1";
 const CONTROLLER: &str = "terway-controlplane";
-/// How long after its last renewal a Lease of Terway's controller counts as held.
+/// Terway's controller holds a Lease while it runs. We consider the Lease held for this long after
+/// its last renewal.
 const LEASE_LASTS: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
