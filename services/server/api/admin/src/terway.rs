@@ -58,7 +58,7 @@ pub(super) async fn import(
     let mut trial = Trial::new(backend.reads.read(Ledger::clone).await?, template)?;
     let conflicts = rehearsal::prepare(service, &mut trial, &request).await?;
     // Read the agent's report before querying the cloud. If the report shows that Terway has
-    // stopped, the ENIs that the cloud returns afterwards cannot change any more.
+    // stopped, we then know that Terway cannot change the ENIs after we have read them.
     let target = match &request.node {
         Some(node) => Some(target(service, &trial.ledger, node, is_dry).await?),
         None => None,
@@ -71,8 +71,9 @@ pub(super) async fn import(
     let plan = blocking(move || {
         let mut plan = Plan::make(trial, &request, target.as_ref(), &enis);
         plan.response.conflicts.extend(conflicts);
-        // Check that the pods could restart, but only in a dry run. By the time of the real import
-        // Terway has stopped, and a conflict would leave the node without any network plugin.
+        // Check that the pods could restart under Berth, but only in a dry run. By the time of the
+        // real import, Terway has already stopped. Refusing the import then would leave the node
+        // without any network plugin.
         if is_dry && request.context.is_some() {
             restart::check(&mut plan, &request, &enis, &types);
         }
@@ -151,8 +152,9 @@ async fn target(
             .place(&node)
             .and_then(|place| place.pool);
         if !is_dry && labelled.is_some_and(|other| other != said.pool) {
-            // Wait until the operator reports the node's new pool label. Otherwise the node would
-            // count as relabelled and lose its ENIs. The client retries on this error.
+            // Wait until the operator reports the node's new pool label. With the old label, the
+            // leader would move the node to that other pool, and the node would lose its ENIs. The
+            // client retries on this error.
             let reason = format!(
                 "berth-operator has not reported that node {node} has the label berth.io/pool={}; check that it runs",
                 said.pool

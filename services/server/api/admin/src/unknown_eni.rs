@@ -67,8 +67,8 @@ pub(super) async fn adopt(
     service
         .propose(caller, change, Command::RecoverEni(command))
         .await?;
-    // Give the ENI this cluster's tag now. The periodic comparison with the cloud only retags ENIs
-    // that its own listing returns.
+    // Give the ENI this cluster's tag now. We cannot leave that to the periodic comparison with the
+    // cloud, whose listing of ENIs may not include this one.
     let tags = tags_of_cluster(&owner);
     call(service, Call::TagResources { eni: tagged, tags }).await?;
     let row = service.look(false, move |ledger| {

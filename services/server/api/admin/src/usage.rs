@@ -46,8 +46,8 @@ pub(super) async fn map(
             ),
         )
     })?;
-    // Release the snapshot of the address states early. While it is shared, the ledger has to copy
-    // each row that it changes.
+    // Drop the snapshot of the address states early. As long as the snapshot exists, the ledger has
+    // to copy each row that it changes.
     drop(phases);
     if let Some(at) = at {
         map = map.rewind(history, &service.forecaster, at).await?;

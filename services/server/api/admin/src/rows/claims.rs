@@ -19,9 +19,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Returns the addresses in their cooling period (the delay before reuse) that a row requests for
-/// the same claim that last had them. These can be reused immediately. If another row requests one
-/// too, the whole import fails.
+/// Returns the recently released addresses that the import may reuse without waiting for their
+/// cooling period (the delay before reuse). That is allowed if a row requests an address for the
+/// same claim that last had it. If another row requests that address too, the whole import fails.
 pub(super) async fn own_cooling(
     service: &AdminService,
     ledger: &Ledger,

@@ -13,8 +13,10 @@ pub(super) enum Remainder {
     Covered(String),
 }
 
-/// Returns the part of `row` that is not reserved otherwise. `taken` holds the reservations of the
-/// import's smaller rows, sorted. `free` is the row's range minus the vSwitch's exclusions.
+/// Returns the part of `row` that no other reservation covers.
+///
+/// `taken` holds the reservations made for the import's smaller rows, sorted. `free` is the row's
+/// range minus the vSwitch's exclusions.
 pub(super) fn remainder(
     vswitch: &VSwitch,
     taken: &[Reservation],
@@ -24,9 +26,9 @@ pub(super) fn remainder(
     let ranges = |all: &[&Reservation]| all.iter().map(|one| one.range).collect::<Vec<_>>();
     let mut others: Vec<&Reservation> = overlapping(taken, row.range).collect();
     let parts = without(free, &ranges(&others));
-    // Add the existing reservations that overlap the row, with two exceptions. One that equals a
-    // remaining part is this row's own from an earlier import, and one that a smaller row updates
-    // is already counted.
+    // Add the vSwitch's existing reservations that overlap the row, with two exceptions. A
+    // reservation that equals one of `parts` is this same row from an earlier import. A reservation
+    // that a smaller row updates is already in `others`.
     others.extend(
         overlapping(vswitch.reservations(), row.range).filter(|old| {
             parts.binary_search(&old.range).is_err()

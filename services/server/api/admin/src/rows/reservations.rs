@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The number of refused rows after which the remaining ones are no longer checked. Finding one
-/// refused row by bisection takes about a dozen attempts.
+/// Once this many rows have been refused, the remaining rows are not checked. Finding each refused
+/// row is expensive, because the bisection takes about a dozen attempts.
 const REFUSED_MAX: usize = 100;
 
 struct Wanted {

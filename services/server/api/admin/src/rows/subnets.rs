@@ -68,10 +68,13 @@ fn try_one(
     Ok(known.map_or(Action::Create, |_| Action::of_change(is_changed)))
 }
 
-/// Returns the change that stores a new vSwitch's `auto_assign` setting, if one is needed. An
-/// export lists this setting for every vSwitch, so it is only stored if it differs from the
-/// default. It is always stored for an announced vSwitch, because a later row could change that
-/// vSwitch's default.
+/// Returns the change that stores a new vSwitch's `auto_assign` setting, or `None` if it need not
+/// be stored.
+///
+/// An exported file lists this setting for every vSwitch, so it is normally only stored if it
+/// differs from the default. The exception is a vSwitch whose addresses are announced to the
+/// outside network. A later row could change that vSwitch's default, so its setting is always
+/// stored.
 fn auto_assign(ledger: &Ledger, name: &VSwitchName, said: Option<bool>) -> Option<Note> {
     let row = ledger.vswitch_named(name)?;
     let may_close = row.outside.is_announced() && ledger.version() >= LOSSES;

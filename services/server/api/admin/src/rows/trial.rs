@@ -26,10 +26,10 @@ pub(crate) struct Trial {
     /// The steps that have changed the copy of the ledger. Together they form the real import
     /// command.
     pub steps: Vec<ImportStep>,
-    /// The lent addresses of each vSwitch that agents must return before the reservations can be
-    /// made.
+    /// For each vSwitch, the addresses that are lent to agents and lie in the new reservations. The
+    /// agents must return them before the import can be committed.
     pub lent: BTreeMap<VSwitchId, BTreeSet<IpAddr>>,
-    /// What must be waited for before the new claims can get their addresses.
+    /// What the import must wait for before the new claims can get their addresses.
     pub clearance: Clearance,
     /// The claims that the import creates, each with its row number.
     pub new_claims: Vec<(u32, ClaimName)>,
@@ -97,8 +97,9 @@ impl Trial {
         }
     }
 
-    /// Adds a step that frees an address for the next claim, if the address is warm
-    /// (pre-allocated), or is in its cooling period and was last used by that same claim.
+    /// Adds a step that frees an address for the next claim, if that is possible. It is possible if
+    /// a node has only pre-allocated the address, or if that same claim recently released it (it is
+    /// in `own_cooling`).
     pub(super) fn clear(&mut self, address: IpAddr, own_cooling: &BTreeSet<IpAddr>) {
         let reclaim = self
             .clearance
@@ -107,9 +108,9 @@ impl Trial {
     }
 
     pub(super) fn note(&mut self, row: u32, action: Action) {
-        // The same row number can get several results, because a row may have several parts or the
-        // caller may reuse a number. Never overwrite a refusal, and never replace another result
-        // with "keep".
+        // The same row number can get several results, because a row may be split into several
+        // parts or the caller may reuse a number. A refusal is never overwritten, and "keep" never
+        // overwrites another result.
         match (self.actions.get(&row), &action) {
             (Some(Action::Refuse(_)), _) | (Some(_), Action::Keep) => {}
             _ => {

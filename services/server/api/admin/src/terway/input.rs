@@ -14,8 +14,8 @@ use berthd_api::grpc::decode::{self, Decoded, invalid, name};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The description that Terway gives to its ENIs. It is needed to recognise them, because they have
-/// no tag if Terway uses local IPAM.
+/// The description that Terway gives to its ENIs. We need it to recognise them, because Terway does
+/// not tag its ENIs when it uses local IPAM.
 const DESCRIPTION: &str = "interface create by terway";
 
 pub(super) struct Input<'a> {
@@ -25,8 +25,9 @@ pub(super) struct Input<'a> {
     pub node: v1::ImportedNode,
     /// The agent's report about Terway's pods on the node. Empty if there is no agent.
     pub report: Arc<v1::TerwayReport>,
-    /// The security groups that ordinary pods get: on the imported node, or on all nodes if none is
-    /// imported. Empty if they are unknown or differ between nodes.
+    /// The security groups that ordinary pods get on the imported node. If no node is imported,
+    /// these are the groups that all nodes have in common. Empty if the groups are unknown or
+    /// differ between nodes.
     groups: BTreeSet<String>,
 }
 
@@ -174,9 +175,10 @@ impl<'a> Input<'a> {
         }))
     }
 
-    /// Builds the step that creates a claim for a fixed address from Terway. A claim's security
-    /// groups can never change, so it only records the ENI's groups if the pod would otherwise get
-    /// different ones.
+    /// Builds the import step that creates a claim for one of Terway's fixed addresses.
+    ///
+    /// A claim's security groups can never be changed. So the claim only gets the ENI's security
+    /// groups if the pod would otherwise end up with different ones.
     pub fn create_claim(
         &self,
         ledger: &Ledger,

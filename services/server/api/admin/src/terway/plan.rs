@@ -133,9 +133,10 @@ impl Plan {
             come,
             gone,
         }))?;
-        // Order the steps around the ENI's adoption, because a claim can only take addresses that
-        // are free or that its own pod has. Claims without a running pod come first, and the others
-        // after their pods.
+        // The order of the steps matters, because a claim can only take an address that is free or
+        // that its own pod has. So first create the claims that have no running pod, while their
+        // addresses are still free. Then adopt the ENI and its pods, and finally create the claims
+        // of those pods.
         let is_used = |fixed: &&v1::FixedAddress| {
             input
                 .sandboxes(eni)
@@ -217,8 +218,9 @@ impl Plan {
         }
     }
 
-    /// Adds a conflict for each address on the ENI that is in use, but for which the agent has
-    /// found no sandbox to import. Berth would otherwise assign that address to a second pod.
+    /// Adds a conflict for each address on the ENI that is in use but cannot be imported, because
+    /// the agent has found no sandbox for it. Berth would otherwise assign that address to a second
+    /// pod.
     fn find_unrecorded(&mut self, input: &Input, eni: &Eni) {
         for address in eni.addresses() {
             let text = address.to_string();

@@ -1,5 +1,6 @@
-//! Prepares the dry run of an import from Terway. It adds to a copy of the ledger the vSwitches,
-//! pools, nodes and rules that berthctl will create before the real import.
+//! Prepares the dry run of an import from Terway. Before the real import, berthctl will create some
+//! vSwitches, pools, nodes and rules. This module adds them to a copy of the ledger, so that the
+//! dry run can use them.
 
 use crate::rows::Trial;
 use crate::{AdminService, pod_networking, pool, vswitch};
@@ -10,8 +11,9 @@ use berth_proto::v1;
 use berthd_api::grpc::decode::{Decoded, invalid};
 use berthd_replica::failure::Failure;
 
-/// Adds the planned objects to the trial's ledger. Returns conflicts for the rules that cannot be
-/// created, which do not prevent checking the rest of the import.
+/// Adds the planned objects to the trial's copy of the ledger. Returns a conflict for each
+/// PodNetworking rule that cannot be created. The rest of the import can still be checked in that
+/// case.
 pub(super) async fn prepare(
     service: &AdminService,
     trial: &mut Trial,

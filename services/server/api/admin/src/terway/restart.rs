@@ -1,5 +1,5 @@
-//! Uses the ENI model to check whether each pod imported from Terway could start again under Berth,
-//! and with which vSwitch and security groups.
+//! Checks whether each pod imported from Terway could start again under Berth, and which vSwitch
+//! and security groups it would get. This uses the allocator's model of a node's ENIs.
 
 use super::input::groups_of;
 use super::plan::Plan;
@@ -87,8 +87,8 @@ pub(super) fn check(
         return;
     };
     let mut pods = Vec::from_iter(pods);
-    // Place pods with static addresses first, because only the other pods can use an ENI's primary
-    // address.
+    // Place the pods with static addresses first. They are harder to place, because unlike the
+    // other pods they cannot use an ENI's primary address.
     pods.sort_by_key(|(_, needs)| needs.requirements().address);
     for (pod, needs) in pods {
         let need = needs.on(&node.spec, ledger).map_err(|why| why.to_string());
@@ -140,8 +140,8 @@ fn empty_node(
     Some(NodeEnis::new(spec))
 }
 
-/// Describes the vSwitch and security groups that the pod has on this ENI, but would not get again
-/// after a restart. Returns `None` if it keeps both.
+/// Checks whether the pod would get the same vSwitch and security groups after a restart as it has
+/// on this ENI. Returns a description of what it would lose, or `None` if it keeps both.
 fn loss(ledger: &Ledger, node: &NodeSpec, need: &Need, eni: &Eni) -> Option<String> {
     let mut lost = Vec::new();
     let mut ids = need

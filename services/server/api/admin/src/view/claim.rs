@@ -18,9 +18,10 @@ pub(crate) fn claim_named(ledger: &Ledger, name: &ClaimName) -> Option<v1::Claim
     ledger.claim_named(name).map(|row| claim(ledger, row))
 }
 
-/// Returns the session whose expiry would let the claim's address move to another pod. There is one
-/// only if the address is in use, its vSwitch uses lease fencing, and its node's agent supports
-/// that.
+/// Returns the agent session whose expiry would allow the claim's address to move to another pod.
+///
+/// Returns `None` unless a pod is using the address, the vSwitch has the fencing mode `lease`, and
+/// the node's agent supports that mode.
 pub(crate) fn session_of(ledger: &Ledger, name: &ClaimName) -> Option<SessionEpoch> {
     let claim = ledger.claim_named(name)?;
     let ClaimState::Bound { node, .. } = &claim.state else {
@@ -183,7 +184,8 @@ fn job_of(ledger: &Ledger, row: &Claim) -> Option<JobId> {
 }
 
 /// Describes what a new sandbox would have to wait for to get the claim's address. Returns `None`
-/// if no sandbox has the address, or if the current one is already fenced off.
+/// if no sandbox has the address, or if that sandbox is already known to be cut off from the
+/// network.
 pub(super) fn awaited(ledger: &Ledger, row: &Claim) -> Option<String> {
     let ClaimState::Bound {
         generation, node, ..
