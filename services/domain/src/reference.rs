@@ -1,7 +1,7 @@
 //! The references between rows, which are like a database's foreign keys.
 //!
-//! [`targets`] declares them in one place. The check after each command (`apply/integrity.rs`),
-//! invariant A20, the repairs and the snapshot loader all use it.
+//! [`targets`] declares them all in one place. It is used by the check after each command
+//! (`apply/integrity.rs`), by invariant A20, by the repairs and by the snapshot loader.
 
 use crate::id::*;
 use crate::ledger::Ledger;
@@ -22,8 +22,9 @@ pub(crate) enum Target {
     Claim(ClaimId),
     Allocation(Arc<AttachmentKey>),
     Eni(EniNumber),
-    /// A detached ENI. Attached ENIs are not checked this way, because they may belong to another
-    /// system or still await adoption, and so may have no row.
+    /// A detached ENI. References to attached ENIs are not checked, because such an ENI may
+    /// legitimately have no row. It may belong to another system, or not have been added to the
+    /// ledger yet after a restore.
     DetachedEni(EniId),
     Job(JobId),
 }
@@ -111,8 +112,8 @@ pub(crate) fn missing<'a>(
         .filter(|target| !target.exists(ledger))
 }
 
-/// Returns the rows with references, except allocations and addresses. These are few enough to scan
-/// within a command.
+/// Returns all rows that refer to other rows, except allocations and addresses. The returned rows
+/// are few enough to scan while a command is applied.
 pub(crate) fn small_tables(ledger: &Ledger) -> impl Iterator<Item = Record> {
     (ledger.node_pools().cloned().map(Record::NodePool))
         .chain(ledger.pod_networkings().cloned().map(Record::PodNetworking))
@@ -151,7 +152,8 @@ pub(crate) fn all_tables(ledger: &Ledger) -> impl Iterator<Item = Record> {
         .chain(addresses)
 }
 
-/// Returns a description of the row for users, and advice on how to remove its references.
+/// Returns two texts for an error message: a description of the row, and advice on how to get rid
+/// of the row's references.
 pub(crate) fn describe(row: &Record) -> (String, &'static str) {
     const REPAIR: &str = "run `berthctl check --repair`";
     match row {

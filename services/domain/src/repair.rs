@@ -27,8 +27,8 @@ pub struct Finding {
     pub command: Command,
 }
 
-/// How late an expiry must be to be reported as a problem. The leader normally processes expired
-/// rows within a second or two.
+/// If an expired row has not been processed after this long, that is reported as a problem. The
+/// leader normally processes expired rows within a second or two.
 pub const OVERDUE_MS: u64 = 60_000;
 /// The maximum number of expired rows that one repair processes.
 pub const EXPIRE_ROWS: u32 = 512;
@@ -121,8 +121,10 @@ fn overdue(ledger: &Ledger) -> Option<Finding> {
     })
 }
 
-/// Returns why an address is orphaned, or `None` if the allocation, node or claim that it is
-/// recorded for still has it. `lists` tests whether a row's addresses include it.
+/// Checks whether an address is orphaned, and returns the reason if so. An address is orphaned if
+/// its recorded owner (an allocation, node or claim) is missing or does not list it.
+///
+/// The function `lists` tests whether a list of addresses contains the address.
 pub(crate) fn for_nobody(
     ledger: &Ledger,
     address: IpAddr,

@@ -1,13 +1,15 @@
 //! Encodes, decodes and hashes everything that is stored in the log, the history and snapshots.
 //!
-//! [`stored!`] declares a type with a number for each field, and derives all three from that. The
-//! encoding is protobuf, with fields in numerical order, and with zeros and empty strings omitted.
-//! Fields are hashed in declaration order (see `event/canonical.rs`). Field numbers must never be
-//! changed or reused.
+//! The [`stored!`] macro declares a type with a number for each field, and generates the code for
+//! all three tasks. Field numbers must never be changed or reused.
 //!
-//! A type with a custom encoding implements one of these traits by hand: [`Value`] for a single
-//! value, [`Message`] for a group of fields, or [`Field`] for anything that is declared as one
-//! field.
+//! The encoding is protobuf. Fields are written in numerical order, and zeros and empty strings are
+//! omitted. For hashing, fields are taken in declaration order (see `event/canonical.rs`).
+//!
+//! A type with a custom encoding implements one of these traits by hand:
+//! - [`Value`] for a single value,
+//! - [`Message`] for a group of fields, or
+//! - [`Field`] for anything that is declared as one field.
 
 mod declare;
 mod input;

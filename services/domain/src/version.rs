@@ -1,9 +1,10 @@
 //! Cluster versions, which determine what the Raft log may contain.
 //!
-//! Each release supports a range of versions, and reports that range to the other servers. The log
-//! is written at the cluster version, which every server supports. A command raises the version
-//! once all servers support a higher one. It is never lowered, because the log may by then contain
-//! entries that an older release cannot apply.
+//! Each release supports a range of versions, and each server reports its range to the others. The
+//! cluster has one current version, which every server supports and at which the log is written.
+//!
+//! Once all servers support a higher version, a command raises the cluster version. It is never
+//! lowered, because the log may by then contain entries that an older release cannot apply.
 
 use crate::planted::{Planted, has};
 use std::fmt;
@@ -76,20 +77,23 @@ pub const AUDIT: ClusterVersion = ClusterVersion(7);
 /// - shared ENIs with their own security groups.
 pub const LIFE_CYCLE: ClusterVersion = ClusterVersion(8);
 /// Cluster version 9 added:
-/// - label selectors and address ranges for claim templates, and slots for running pods,
-/// - Kubernetes objects that replace a claim which a pod's ADD created,
-/// - pods' owners in allocations,
-/// - the fencing mode `overlay`, and agents that block an old pod (`set-fence`),
-/// - moving an unused vSwitch to another CIDR, and
-/// - detached ENIs that keep unused static addresses, and `recover-eni`.
+/// - label selectors and address ranges for claim templates,
+/// - turning running pods' addresses into slots of a claim template,
+/// - replacing a claim that an ADD created with one that a Kubernetes object declares,
+/// - recording each pod's owners in its allocation,
+/// - the fencing mode `overlay`, and telling an agent to block an old pod (`set-fence`),
+/// - moving an unused vSwitch to another CIDR,
+/// - detached ENIs that keep unused static addresses, and
+/// - updating the ledger from an ENI in the cloud (`recover-eni`).
 pub const OWNERS: ClusterVersion = ClusterVersion(9);
 /// Cluster version 10 added:
 /// - checks and repairs for the references between rows,
-/// - the rule that a recovered ledger must take over its ENIs before it changes them all,
-/// - ENIs that are kept when their node is removed,
+/// - an explicit take-over, without which a recovered cluster changes only the ENIs of nodes that
+///   have reported,
+/// - keeping ENIs when their node is removed,
 /// - cloud jobs that assign the addresses of several claims,
 /// - the machine ID in allocations, and
-/// - the name of the last pod in slot and key claims.
+/// - the name of the last pod in claims of a template or with a key.
 pub const INTEGRITY: ClusterVersion = ClusterVersion(10);
 /// Cluster version 11 added:
 /// - recoveries that record an earlier loss of claims,

@@ -34,8 +34,8 @@ const RENAMING_KINDS: [&str; 6] = [
     "ReplicationController",
 ];
 
-/// Describes which pods in its namespace a claim template is for. A pod must match both the
-/// workload and the selector, where they are set.
+/// Describes which pods a claim template is for, within the template's namespace. If both a
+/// workload and a selector are set, a pod must match both.
 #[derive(Clone, Copy, Debug)]
 pub struct Selection<'a> {
     /// The workload as "KIND/NAME", or empty for any workload. The kind may have any spelling that
@@ -88,8 +88,8 @@ pub fn stateful_set_of(pod: &PodName) -> Option<(String, u32)> {
     Some((format!("StatefulSet/{set}"), ordinal))
 }
 
-/// Returns the name of the CronJob that would give a Job this name, if any. A CronJob appends the
-/// scheduled time in minutes since 1970.
+/// If a Job's name looks as if a CronJob generated it, returns that CronJob's name. A CronJob names
+/// its Jobs by appending the scheduled time in minutes since 1970.
 pub fn cron_job_of(job: &str) -> Option<&str> {
     let (name, minute) = job.strip_prefix("Job/")?.rsplit_once('-')?;
     (minute.len() >= 8 && minute.bytes().all(|byte| byte.is_ascii_digit())).then_some(name)
@@ -139,8 +139,8 @@ impl Selection<'_> {
                 .is_none_or(|one| one.mismatch(labels).is_none())
     }
 
-    /// Returns true if a pod with this name could be selected, when its owners and labels are
-    /// unknown.
+    /// Returns true if a pod could be selected, judging only by its name. Use this if the pod's
+    /// owners and labels are unknown.
     pub fn may_select(self, pod: &PodName) -> bool {
         pod_prefix(self.workload).is_none_or(|prefix| pod.as_str().starts_with(&prefix))
     }

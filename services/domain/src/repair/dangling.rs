@@ -89,8 +89,8 @@ pub(crate) fn broken_addresses(ledger: &Ledger) -> BTreeSet<IpAddr> {
         .collect()
 }
 
-/// Returns the addresses that these rows use, but that could still be assigned to a new pod. A
-/// consistent ledger has none.
+/// Returns the addresses that are at risk of being assigned twice. One of `rows` uses them, but
+/// their state says that they are available. A consistent ledger has no such addresses.
 pub(crate) fn unprotected(
     ledger: &Ledger,
     rows: impl Iterator<Item = Record>,

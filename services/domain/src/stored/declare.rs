@@ -1,7 +1,7 @@
 //! The `stored!` macro, which declares a type together with its encoding and its hash.
 
-/// Returns true if the field numbers are strictly ascending. The number 0 represents a flattened
-/// group of fields, and always gives false.
+/// Returns true if the field numbers are strictly ascending. A flattened group of fields has no
+/// number of its own, and is passed as 0. The result is then always false.
 pub(crate) const fn ascend(numbers: &[u32]) -> bool {
     let mut place = 0;
     let mut last = 0;

@@ -11,8 +11,8 @@ pub(crate) enum Raw<'a> {
     Bytes(&'a [u8]),
 }
 
-/// A reader for the fields of one message, which are requested by number. A field that is never
-/// requested must come from a newer release, and causes an error.
+/// A reader for the fields of one message. The caller requests each field by its number. If a field
+/// is left over at the end, it must come from a newer release, and decoding fails.
 #[derive(Debug)]
 pub(crate) struct Input<'a> {
     all: &'a [u8],
@@ -223,9 +223,11 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// Reads the field that selects an enum's variant, which is the first one whose number
-    /// satisfies `is_one`. If there is none, returns variant 0 if the enum has that. Otherwise the
-    /// error reports a missing or unknown field.
+    /// Reads the field that determines an enum's variant. That is the first field for whose number
+    /// `is_one` returns true.
+    ///
+    /// If there is no such field, the result is variant 0, provided that the enum has such a
+    /// variant. Otherwise it is an error about a missing or unknown field.
     pub(crate) fn choose(
         &mut self,
         what: &'static str,

@@ -92,7 +92,8 @@ impl Output {
         self.field(number + 1, &value.unwrap_or(0));
     }
 
-    /// Sorts the fields that were written from the offset `start` on by their numbers.
+    /// Sorts the encoded fields by field number. Only the bytes from the offset `start` on are
+    /// affected.
     pub(crate) fn sort(&mut self, start: usize) {
         if !super::input::split(&self.0[start..]).is_sorted_by_key(|field| field.0) {
             let mut fields: Vec<_> = super::input::split(&self.0[start..]).collect();

@@ -181,8 +181,8 @@ impl<const N: usize> Value for [u8; N] {
     }
 }
 
-/// Stores the name of a command. Decoding accepts only known command names, because it must return
-/// a static string.
+/// Stores the name of a command. Decoding must return a static string, so it accepts only the names
+/// of known commands.
 impl Value for &'static str {
     fn write_value(&self, to: &mut Output) {
         to.bytes(self.as_bytes());
