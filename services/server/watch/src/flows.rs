@@ -39,9 +39,9 @@ const RESTART_PATIENCE: Duration = Duration::from_secs(3);
 const TIME_EVERY: Duration = Duration::from_secs(30);
 /// The number of flow queries that can be queued for one agent.
 const QUEUED_QUERIES_MAX: usize = 8;
-/// No genuine flow record begins more than this long before the queried period, so earlier times
-/// are clamped. A node that exports its flows could otherwise forge a record to learn which pods
-/// had an address earlier.
+/// No genuine flow record begins more than this long before the queried period, so earlier times in
+/// a record are clamped. Without this limit, a node could forge a record with an old time and
+/// export it, to learn which pod had an address back then.
 pub const RECORD_REACH_MS: u64 = 2 * 3_600_000;
 /// The length at which the protocol name in a flow record is truncated.
 const PROTOCOL_LETTERS_MAX: usize = 16;

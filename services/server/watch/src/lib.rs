@@ -1,8 +1,8 @@
 //! The streams that the nodes' agents watch: routes, NetworkPolicies, Services, and queries for
 //! their flows (recorded connections).
 //!
-//! These streams only read the ledger. This crate knows nothing of how addresses are chosen, or of
-//! listeners.
+//! These streams never change the ledger. This crate knows nothing of how addresses are chosen, or
+//! of listeners.
 
 // Forbid `println!` and `eprintln!`, which panic if their output pipe is closed. Use
 // berth_conventions::output instead.

@@ -223,8 +223,11 @@ pub(super) async fn find(
     Ok(found)
 }
 
-/// Filters the warnings about pods that have a bridge's default gateway address. That is no problem
-/// if the pod's network does not use a bridge as its gateway, and a certain one if it does.
+/// Filters the warnings about pods whose address is the one that a bridge would use as its gateway
+/// by default.
+///
+/// If the pod's network uses a bridge as its gateway, the conflict is certain. If it does not,
+/// there is no conflict and the warning is dropped.
 fn judge(service: &AdminService, row: &mut v1::VSwitch) {
     row.gateways_taken.retain_mut(|taken| {
         let key = taken.allocation.as_ref();

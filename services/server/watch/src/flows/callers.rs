@@ -1,5 +1,6 @@
-//! Determines which pods may have made a connection whose source was the address of a node or of an
-//! egress claim. This module does no I/O.
+//! Determines which pods may have made a connection, when its source address is shared by many
+//! pods. Such an address belongs to a node that masquerades its pods, or to an egress claim. This
+//! module does no I/O.
 
 use super::holders::{Holders, distance_ms};
 use super::{NodeFlows, Record, gaps};
@@ -15,7 +16,7 @@ pub struct Sighting {
     /// The period in which the address was seen. Both ends are inclusive.
     pub from_wall_ms: u64,
     pub until_wall_ms: u64,
-    /// How far the clock of the log's source may differ from the cluster's.
+    /// How far the clock of the system that wrote the log may differ from the cluster's clocks.
     pub margin_ms: u64,
     pub peers: Vec<IpAddr>,
     pub ports: Vec<u32>,
@@ -27,7 +28,7 @@ pub struct Sighting {
     pub is_egress: bool,
 }
 
-/// What is known about one node for the period in which the addresses were seen.
+/// What is known about one node during the period that a request asks about.
 pub struct NodeView {
     /// Who had which address on this node: the node itself and its pods.
     pub holders: Holders,
@@ -43,7 +44,8 @@ pub struct Suspect<'a> {
     has_called: bool,
 }
 
-/// The candidate pods on one node that had a block of an egress claim's source ports.
+/// The pods that may have made a connection from an egress address, on one of the nodes that had a
+/// block of its source ports.
 pub struct BlockSuspects<'a> {
     /// True if this node's port block contains the observed source port.
     pub has_port: bool,
@@ -51,9 +53,12 @@ pub struct BlockSuspects<'a> {
     pub gaps: Vec<FlowGap>,
 }
 
-/// Keeps the nodes that may have sent an observed connection from an egress address. The node whose
-/// port block contains the source port is always kept. Other nodes are only kept if that node has
-/// no matching connection, because a gateway on the way may have changed the port.
+/// Narrows down which nodes may have sent a connection from an egress address, using the
+/// connection's source port.
+///
+/// The node whose port block contains that port is always kept. If it may have made the connection,
+/// all other nodes are dropped. Otherwise a gateway on the way may have changed the port, so other
+/// nodes that may have made it are kept too.
 pub fn narrow_by_block(mut blocks: Vec<BlockSuspects<'_>>) -> Vec<BlockSuspects<'_>> {
     let has_called =
         |block: &BlockSuspects| block.suspects.iter().any(|suspect| suspect.has_called);
@@ -85,9 +90,10 @@ impl Sighting {
         distance_ms(holding, self.from_wall_ms, self.until_wall_ms) <= self.margin_ms
     }
 
-    /// Returns true if flow records can narrow down the candidates for this observation. Without a
-    /// peer or port, it could match any connection, even one opened days ago. For an egress claim's
-    /// address the records still help, because only a few pods use it.
+    /// Returns true if flow records can help to identify the pod behind this observation.
+    ///
+    /// That normally needs a peer or a port. Without them, any connection could match, even one
+    /// opened days ago. An egress claim's address is an exception, because only a few pods use it.
     pub fn names_a_call(&self) -> bool {
         self.is_egress || !self.peers.is_empty() || !self.ports.is_empty()
     }
@@ -97,18 +103,21 @@ impl Sighting {
         from_wall_ms <= near_until_ms && near_from_ms <= until_wall_ms
     }
 
-    /// Returns true if a flow record that the agent has matched can be the observed connection.
-    /// Denied connections cannot. If the connection began in the period, neither can records that
-    /// only count connections which were already open.
+    /// Returns true if a flow record that matched the query can be the observed connection.
+    ///
+    /// A record of denied connections cannot. If the observed connection began in the period, the
+    /// record must also include a connection that began then.
     fn admits(&self, record: &Record) -> bool {
         let may_begin = (record.calls > 0 || record.open == 0)
             && self.overlaps(record.first_wall_ms, record.last_wall_ms);
         record.stage != FlowStage::Denied && (may_begin || !self.is_start)
     }
 
-    /// Builds the result for this observation from the candidates of all nodes that had the
-    /// address. `lost` lists the gaps in the history; a recovery at that time makes the result
-    /// uncertain.
+    /// Builds the result for this observation from the candidates on all nodes that had the
+    /// address.
+    ///
+    /// `lost` lists the periods that the history does not cover. If a recovery lost events from the
+    /// observed period, no candidate is marked as certain.
     pub fn callers(
         &self,
         mut suspects: Vec<Suspect<'_>>,
@@ -146,9 +155,9 @@ impl Sighting {
 }
 
 impl NodeView {
-    /// Builds the flow selector for the connections that could match an observation. It accepts any
-    /// of the node's addresses as the source, because a gateway may translate one of them to the
-    /// observed address.
+    /// Builds the flow selector for the connections that could match an observation. The selector
+    /// accepts any of the node's addresses as the source. A gateway may have translated another of
+    /// the node's addresses to the observed one.
     pub fn selector(&self, sighting: &Sighting) -> FlowSelector {
         let [from_wall_ms, until_wall_ms] = sighting.near();
         let is_own = |address: &IpAddr| {
@@ -191,10 +200,12 @@ impl NodeView {
         self.flows.gaps.iter().filter(hides).cloned().collect()
     }
 
-    /// Returns the pods (or the node itself) that the flow records do not rule out, and the gaps in
-    /// the records that prevented ruling out more. `node` records that the node had the observed
-    /// address, or one of its port blocks. `selector` is the observation's index in the flow query,
-    /// if it was part of it.
+    /// Returns the pods on this node that may have made the observed connection. The node itself
+    /// can also be a candidate. Also returns the gaps in the flow records that kept us from ruling
+    /// out more pods.
+    ///
+    /// `node` says that the node had the observed address, or a block of its source ports.
+    /// `selector` is the index of the observation's selector in the flow query, if it has one.
     pub fn suspects<'a>(
         &'a self,
         sighting: &Sighting,
@@ -241,9 +252,9 @@ impl NodeView {
             .iter()
             .find(|record| record.is_coarse && record.open == 0 && called > 1);
         gaps.extend(coarse.map(|record| gaps::during(gaps::COARSE, &node.node, record)));
-        // Add all pods whose traffic is translated if the records are incomplete or none matches.
-        // An observation without a matching record must have a wrong time or peer, so it rules out
-        // no pod.
+        // If the flow records are incomplete or none of them matches, no pod can be ruled out. So
+        // add every pod whose traffic gets the observed source address. A lack of matching records
+        // only means that the observation has a wrong time or peer.
         if called == 0 || !is_complete {
             let is_translated = |pod: &Holding| {
                 if is_block {

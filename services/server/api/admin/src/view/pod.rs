@@ -15,8 +15,8 @@ pub(crate) fn pod(ledger: &Ledger, pod: &ClaimName) -> v1::ExplainPodResponse {
     let rows = pod.pod().map_or_else(Vec::new, |name| {
         ledger.pod_allocations(&pod.cluster, &pod.namespace, name)
     });
-    // A claim that is not tied to one pod, such as a template's slot, can only be found through the
-    // pod's current allocation.
+    // Some claims, such as a claim template's, are not named after a pod. They can only be found
+    // through the pod's current allocation.
     let has = || rows.iter().find_map(|row| ledger.claim(row.claim?));
     let own: Vec<&Arc<Claim>> = { ledger.claims_of(&pod.cluster, &pod.namespace) }
         .filter(|claim| pod.pod().is_some() && claim.name.pod() == pod.pod())

@@ -77,9 +77,11 @@ fn warnings(ledger: &Ledger, row: &PodNetworking) -> Vec<String> {
     said
 }
 
-/// Returns a rule of higher precedence that selects the same pods as `row` or all pods, so that
-/// `row` never applies. A rule with fixed addresses skips pods without a stable name, so it can
-/// only shadow another such rule.
+/// Returns a rule that takes precedence over `row` for all of its pods, so that `row` never
+/// applies. Such a rule either has the same selector or selects all pods.
+///
+/// A rule with fixed addresses does not apply to pods without a stable name. So it can only hide
+/// `row` completely if `row` has fixed addresses too.
 fn shadowed_by<'a>(ledger: &'a Ledger, row: &PodNetworking) -> Option<&'a PodNetworking> {
     let is_fixed = |rule: &PodNetworking| matches!(rule.spec.allocation, AllocationType::Fixed(_));
     let all = ranked(ledger.pod_networkings().map(|rule| &**rule));

@@ -11,7 +11,7 @@ use berth_proto::v1;
 use berthd_api::grpc::allocator::gateway;
 use std::net::IpAddr;
 
-/// The maximum number of addresses used by hosts outside Berth that one reply lists. It is
+/// The maximum number of addresses that one reply lists as used by hosts outside Berth. It is
 /// documented in admin.proto.
 const STRANGERS_MAX: usize = 64;
 /// A page of vSwitches ends once it contains this many reservations, so that it fits into one
@@ -26,8 +26,11 @@ pub(crate) fn vswitch_named(ledger: &Ledger, name: &VSwitchName) -> Option<v1::V
     })
 }
 
-/// Lists the vSwitch's addresses that a host outside Berth was found to use, each with that host.
-/// The search is limited to the number of foreign addresses, so it costs nothing if there are none.
+/// Lists the vSwitch's addresses that were found in use by hosts outside Berth, each with the
+/// host's MAC address.
+///
+/// These addresses have the state "foreign". The search stops after as many results as the vSwitch
+/// has foreign addresses, so it costs nothing if there are none.
 fn strangers(ledger: &Ledger, row: &VSwitch) -> Vec<v1::Stranger> {
     let counts = ledger.counts(row.id);
     let families = counts.iter().flat_map(|counts| counts.families());

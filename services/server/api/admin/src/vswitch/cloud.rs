@@ -12,9 +12,9 @@ use berth_proto::v1::CreateVSwitchRequest;
 use berthd_api::grpc::decode::{Decoded, invalid, optional_name};
 use berthd_replica::failure::Failure;
 
-/// Returns true if the IPv6 CIDR is "auto", which asks for the one that the cloud reports. IPv6
-/// must be requested explicitly, so that pods of an IPv4 cluster do not get it just because their
-/// vSwitch has it.
+/// Returns true if the IPv6 CIDR is "auto", which means the CIDR that the cloud reports. IPv6 must
+/// be requested explicitly like this. Otherwise the pods of an IPv4 cluster would get IPv6
+/// addresses just because their vSwitch supports them.
 fn is_auto(ipv6_cidr: &str) -> bool {
     ipv6_cidr.trim().eq_ignore_ascii_case("auto")
 }

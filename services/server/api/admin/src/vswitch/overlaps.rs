@@ -51,7 +51,8 @@ impl InUse {
         names_gateway: bool,
     ) -> Decoded<()> {
         // Skip the check during a recovery, because Berth's own pods may already be running in this
-        // subnet. Also skip it for an existing name, which the ledger handles.
+        // subnet. Also skip it if a vSwitch with this name exists, because the ledger deals with
+        // that case.
         if ledger.is_recovering() || ledger.vswitch_named(&command.name).is_some() {
             return Ok(());
         }
@@ -73,8 +74,8 @@ impl InUse {
         self.check(ledger, row, names_gateway)
     }
 
-    /// Refuses `row` if it overlaps addresses that a cluster uses. Overlaps that the stored version
-    /// of the vSwitch already has are accepted.
+    /// Refuses the vSwitch `row` if it overlaps addresses that a cluster uses. An overlap is
+    /// accepted if the vSwitch already had it before this change.
     fn check(&self, ledger: &Ledger, mut row: VSwitch, names_gateway: bool) -> Decoded<()> {
         let by_rule = row
             .subnets()

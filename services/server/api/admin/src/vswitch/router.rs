@@ -1,10 +1,11 @@
-//! Rewrites a request that gives a gateway for an announced vSwitch, so that it also names this
-//! address as a router.
+//! Rewrites a request that sets the gateway of a vSwitch whose addresses are announced to the
+//! outside network. The gateway is also added to the vSwitch's routers.
 //!
-//! The ledger cannot distinguish an explicit gateway from the default one, which may not really
-//! exist. So nodes only use `Outside::routers`. The router is often outside the vSwitch's range,
-//! and is then removed from the gateway field. Values that do not parse are left unchanged, for the
-//! decoders to refuse.
+//! Nodes only use `Outside::routers`, never the gateway. That is because the ledger cannot tell a
+//! gateway that the user gave from the default one, which may not really exist.
+//!
+//! The router is often outside the vSwitch's range. It is then removed from the gateway field.
+//! Values that do not parse are left unchanged, so that the decoders refuse them.
 
 use super::outside::{self, ROUTERS};
 use berth_domain::address::{Family, parse};
@@ -35,8 +36,8 @@ pub(super) fn at_create(request: &mut v1::CreateVSwitchRequest) {
 }
 
 pub(super) fn at_set(request: &mut v1::SetVSwitchRequest, row: &VSwitch) {
-    // Leave a request without an update mask unchanged, because its gateway only repeats what the
-    // client has read.
+    // Leave a request without an update mask unchanged. Such a request sends all fields, so its
+    // gateway may just be the value that the client read earlier.
     let Some(mask) = &mut request.update_mask else {
         return;
     };

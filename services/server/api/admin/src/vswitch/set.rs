@@ -61,9 +61,11 @@ pub(super) fn masked(
     })
 }
 
-/// Returns the new subnet of one IP family. Changing only the CIDR keeps the gateway, and changing
-/// only the gateway keeps the CIDR. If the new CIDR no longer contains the gateway, it gets the
-/// default one, unless it is a part of the old CIDR and the vSwitch has pods.
+/// Returns the vSwitch's new subnet for one IP family. Changing only the CIDR keeps the gateway,
+/// and changing only the gateway keeps the CIDR.
+///
+/// If the new CIDR no longer contains the old gateway, the subnet gets the default gateway. The
+/// exception is a subnet that shrinks while it has pods, where the old gateway is not replaced.
 fn family(
     mask: &Mask,
     request: &SetVSwitchRequest,
@@ -105,8 +107,10 @@ fn family(
 }
 
 /// Returns the exclusions that an administrator has set, clipped to the new subnets in `after`.
-/// Automatic exclusions are dropped, because they are computed again. A gateway that is replaced
-/// stays excluded, because a router may still use that address.
+/// Automatic exclusions are left out, because they will be computed again.
+///
+/// If a gateway is being replaced, its old address is added as an exclusion, because a router may
+/// still use it.
 fn own_exclusions(row: &VSwitch, after: [Option<Subnet>; 2]) -> Vec<AddressRange> {
     let by_rule = row.subnets();
     let by_rule = merge(
