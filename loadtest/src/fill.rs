@@ -1,5 +1,6 @@
 //! Implements `berth-loadtest fill`, which creates many allocations as fast as possible and leaves
-//! them in place. They can then be used to measure a server's restart.
+//! them in place. This prepares a large ledger, for example to measure how long a server takes to
+//! restart.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

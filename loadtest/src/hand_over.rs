@@ -1,5 +1,5 @@
-//! Measures how long clients wait while the leader changes, either by a requested transfer or
-//! because it was killed.
+//! Measures how long clients wait while the leading server changes. The leader is either asked to
+//! transfer its leadership, or killed.
 //!
 //! A few clients send one ADD after another, as agents do, and retry within their deadline. Only
 //! the clients' waiting time is measured, not the election itself.
@@ -21,18 +21,18 @@ use crate::setup::{self, Keep, Prepared, Wanted, failed};
 use crate::target;
 use crate::{Cluster, Error};
 
-/// The number of concurrent clients. Each has one ADD in flight, so that one client's wait does not
-/// hide another's.
+/// The number of concurrent clients. Each client has only one ADD in flight, so a delay shows up in
+/// full in that ADD's latency.
 const CALLERS: usize = 4;
 /// The pause between two ADDs of one client. It limits the resolution of the measurement.
 const PAUSE: Duration = Duration::from_millis(2);
 /// The deadline of each ADD, as a container runtime would set it. Clients retry until it expires.
 const DEADLINE: Duration = Duration::from_secs(15);
-/// The time after killing the leader during which answers are ignored, because the old leader may
-/// have sent them. No election finishes this quickly.
+/// Answers that arrive within this time after the leader is killed are ignored. No election
+/// finishes this quickly, so they must have been sent by the old leader.
 const ON_THE_WAY: Duration = Duration::from_millis(5);
-/// How long after a completed leadership transfer ADDs are still included in its measurement. Later
-/// ADDs are no longer affected by it.
+/// ADDs that start within this time after a leadership transfer has completed still count toward
+/// its measurement. Later ADDs are no longer affected by the transfer.
 const AFTER: Duration = Duration::from_millis(500);
 /// The pause before each leader change, so that it starts in a settled cluster.
 const CALM: Duration = Duration::from_millis(500);
@@ -41,8 +41,8 @@ const CALM: Duration = Duration::from_millis(500);
 const WHOLE_WITHIN: Duration = Duration::from_secs(60);
 /// How often the leader is asked whether all servers are back.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// The estimated number of calls per leader change, for the plan that the user confirms. It covers
-/// two seconds of ADDs and their DELs.
+/// The estimated number of calls per leader change: two seconds of ADDs, and their DELs. The
+/// estimate is shown in the plan that the user confirms.
 const CALLS_PER_CYCLE: u64 = 8_000;
 const CIDR: &str = "10.0.0.0/12";
 
@@ -69,10 +69,12 @@ pub struct HandOver {
 pub struct Cycle {
     /// The endpoint of the previous leader.
     pub from: String,
-    /// How long clients waited. After a kill, this is the time from the signal to the next
-    /// successful ADD. For a transfer, it is the latency of the slowest ADD around it.
+    /// How long clients waited. If the leader was killed, this is the time from the signal to the
+    /// next successful ADD. For a transfer, it is the latency of the slowest ADD during or just
+    /// after the transfer.
     pub wait_ms: f64,
-    /// For a transfer, the time from the request until the answer that another server leads.
+    /// For a leadership transfer, the time from sending the request until the servers confirmed
+    /// that another server leads.
     pub answered_ms: Option<f64>,
 }
 
@@ -94,8 +96,8 @@ pub struct HandedOver {
 /// The results of all clients' ADDs.
 #[derive(Default)]
 struct Seen {
-    /// The time at which each successful ADD was first sent and the time at which it was answered,
-    /// in the order of the answers.
+    /// For each successful ADD, the time when it was first sent and the time when it was answered.
+    /// The list is in the order of the answers.
     succeeded: Vec<(Instant, Instant)>,
     failed: BTreeMap<String, u64>,
     book: Book,

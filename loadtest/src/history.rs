@@ -32,11 +32,12 @@ const ROUND: Length = Length {
     warm_up: Duration::from_millis(500),
     measured: Duration::from_secs(3),
 };
-/// The longest round of ADDs while `berthctl enrich` is running. Much longer rounds would fill the
-/// subnets.
+/// The maximum length of a round of ADDs while `berthctl enrich` is running. The pods are released
+/// only after the round, so a much longer one would fill the subnets.
 const LONGEST_ROUND: Duration = Duration::from_secs(20);
-/// The query loads under which ADD latency is measured. Each entry has a name, the number of
-/// querying clients, and their mean pause between two queries in milliseconds.
+/// The background query loads under which ADD latency is measured. Each entry has a name, the
+/// number of clients that query the history, and their mean pause between two queries in
+/// milliseconds.
 const BESIDE: [(&str, u64, u64); 3] = [
     ("ADD alone", 0, 0),
     ("ADD beside 8 clients, 10 questions/s each", 8, 100),
@@ -50,8 +51,9 @@ pub struct Report {
     pub events: u64,
     /// The time until the server had indexed the whole history.
     pub index_seconds: f64,
-    /// The time at which each kind of query about the oldest moment was first answered. The times
-    /// are on CLOCK_MONOTONIC, which all processes on a machine share.
+    /// The benchmark begins with one query of each kind about the oldest moment in the history.
+    /// This maps each kind to the time at which its answer arrived. The times are on
+    /// CLOCK_MONOTONIC, so other processes on the machine can compare them with their own.
     pub first_answers_at_ns: BTreeMap<&'static str, u64>,
     pub enrich: Option<Enriched>,
     /// The latency of each kind of request.
@@ -72,9 +74,9 @@ pub fn measure(
         let client = cluster.client()?;
         let week = Week::read(&client, events).await?;
         let begun = Instant::now();
-        // Query before registering the nodes, so that the registration does not delay these
-        // answers. Check the result only afterwards, because `prepare` gives a clearer error on a
-        // cluster that others use.
+        // Send the first queries before `prepare` registers the nodes, so that the registration
+        // does not delay the answers. But check the result only afterwards: if the cluster has
+        // other users, `prepare` fails with a clearer error.
         let first_answers = week.first_answers(&client).await;
         let prepared = Arc::new(prepare(cluster, week).await?);
         let first_answers_at_ns = first_answers?;
@@ -108,8 +110,9 @@ pub fn measure(
                 rounds.entry("ADD beside enrich").or_default().push(busy);
             }
         }
-        // Wait until the index includes these ADDs. The address map is measured in a browser next,
-        // and no metrics scrape has updated the index meanwhile.
+        // Wait until the server's history index includes these ADDs. The next benchmark measures
+        // the address map in a browser, and needs a current index. A metrics scrape would have
+        // updated the index, but nothing has scraped this server.
         week::wait_for_index(&client).await?;
         for (name, mut all) in rounds {
             all.sort_by_key(|round| round.p99_us);
@@ -238,7 +241,7 @@ impl Pods {
     }
 
     /// Measures one round of ADDs while `other` runs, and then releases the pods. `other` is
-    /// cancelled when the round ends, and fails the round if it returns first.
+    /// cancelled when the round ends. If `other` ends first, its error is returned.
     async fn beside(
         &self,
         length: Length,

@@ -20,8 +20,10 @@ const REPEAT_WITHIN: Duration = Duration::from_millis(500);
 static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
 static IS_INTERRUPTED: LazyLock<watch::Sender<bool>> = LazyLock::new(watch::Sender::default);
 
-/// Installs the signal handlers, so that the signals no longer end the process. They are handled on
-/// their own thread, so none is lost between two tokio runtimes.
+/// Installs the signal handlers, so that the signals no longer end the process.
+///
+/// The program uses several tokio runtimes one after another. Signals are handled on a separate
+/// thread, so that none is lost while no runtime is active.
 pub fn install() -> Result<(), Error> {
     if IS_INSTALLED.swap(true, Ordering::Relaxed) {
         return Ok(());
@@ -72,7 +74,8 @@ pub(crate) async fn cancellable<T>(work: impl Future<Output = T>) -> Result<T, E
     }
 }
 
-/// Runs `work`. After a signal, it may continue for `grace` before it is dropped.
+/// Runs `work` to completion. If a signal arrives, `work` gets `grace` more time to finish, and is
+/// then dropped.
 pub(crate) async fn with_grace<T>(
     grace: Duration,
     work: impl Future<Output = T>,

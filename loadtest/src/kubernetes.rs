@@ -37,8 +37,8 @@ pub struct Options {
     pub yes: bool,
 }
 
-/// Runs the scenario in a new namespace. `publish` is called with the report before the clean-up,
-/// because that may be slow or fail.
+/// Runs the scenario in a new namespace, and deletes the namespace afterwards. The deletion may be
+/// slow or fail, so `publish` is called with the report before it.
 pub fn run<T>(
     scenario: &Churn,
     options: &Options,
@@ -52,8 +52,8 @@ pub fn run<T>(
         let namespace = Namespace::new(&api, names::temporary());
         interrupt::install()?;
         confirm(&plan.text(&api.cluster, &namespace.name), options.yes).await?;
-        // Do not make this call cancellable. After a signal, the namespace could otherwise be
-        // created after the attempt to remove it.
+        // Do not make this call cancellable. If a signal cancelled it, the API server could still
+        // create the namespace after the clean-up had tried to remove it.
         namespace.create().await?;
         let report = tokio::select! {
             biased;

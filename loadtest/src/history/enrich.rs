@@ -1,5 +1,6 @@
-//! Runs `berthctl enrich` on a generated firewall log that covers one day. It measures the time and
-//! memory, and checks the pod names that were added.
+//! Measures `berthctl enrich`, which adds pod names to the IP addresses in a log. The input is a
+//! generated firewall log that covers one day. The test records time and memory, and checks the
+//! added names.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -23,7 +24,8 @@ const OUTPUT: &str = "enriched.log";
 const MESSAGES: &str = "stderr";
 /// How often the `berthctl enrich` process is polled for its exit and its peak memory.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// The approximate number of log lines whose pod names are verified with a `WhoHas` query.
+/// The approximate number of log lines that are verified in full, by asking the servers which pod
+/// held each address.
 const SAMPLE_LINES: u64 = 2_000;
 
 /// The measurements from one run of `berthctl enrich`.
@@ -211,9 +213,12 @@ impl Log {
 }
 
 impl Line {
-    /// Returns true if `written` is a correct enrichment of this line. It must start with the
-    /// original text, and each pod that it names must have had that address at some time. `holders`
-    /// has the pods that really held the addresses, if they were looked up.
+    /// Returns true if `written` is a correct output of `berthctl enrich` for this line. It must
+    /// start with the original text. Each pod name that it adds must belong to a pod that had the
+    /// address at some time.
+    ///
+    /// `holders` lists the pod that really held each address at the line's time. It is empty if
+    /// those pods were not looked up.
     fn is_right(&self, written: &str, holders: &[Option<String>]) -> bool {
         let Some(added) = written.strip_prefix(&self.text) else {
             return false;
@@ -234,8 +239,9 @@ impl Line {
                 .and_then(|number| number.parse().ok());
             self.addresses.contains(address) && number.map(week::address) == Some(*address)
         });
-        // The pods that are named without a "?" must be exactly the true holders. In this history,
-        // hours pass between two pods with the same address, so a line never has two.
+        // A name without a "?" claims that the pod definitely held the address, so those names must
+        // match `holders` exactly. There is at most one per address, because in this history hours
+        // pass before an address is reused.
         are_possible
             && self.addresses.iter().zip(holders).all(|(address, holder)| {
                 let certain = named

@@ -29,8 +29,8 @@ enum Question {
     FirstPage(Scope),
 }
 
-/// The filter for a query of the first page of events. Except for `Node`, each filter selects the
-/// one job that occurs rarely in the generated history.
+/// The filter for a query that fetches the first page of history events. The generated history
+/// contains one job that runs only rarely. Every filter except `Node` selects that job's events.
 #[derive(Clone, Copy)]
 enum Scope {
     Node,
@@ -44,8 +44,8 @@ const RARE_VSWITCH: &str = "storm-0";
 /// The page size for first-page queries, the same as `berthctl history` uses.
 const FIRST_PAGE_SIZE: u32 = 200;
 
-/// The queries to benchmark, each with its name and how many times it is measured. Clients that run
-/// during the ADDs cycle through the first five.
+/// The queries to benchmark, each with its name and how many times it is measured. The background
+/// clients that query during the ADD rounds use only the first five.
 const QUESTIONS: [(&str, Question, u64); 10] = [
     ("who held an address", Question::WhoHeld, 2_000),
     ("all events of a pod", Question::Pod, 500),

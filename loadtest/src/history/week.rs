@@ -1,5 +1,5 @@
-//! Describes the week of history that `berth-long-history` generates, and times a server's first
-//! answers about it.
+//! Describes the week of history that the tool `berth-long-history` generates. Also measures how
+//! long a newly started server takes to answer its first queries about that history.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -20,7 +20,8 @@ pub(super) const SUBNETS: u64 = 16;
 pub(super) const DAYS: u64 = 7;
 /// The number of usable addresses in a /16 subnet.
 const HOSTS: u64 = 65_534;
-/// The number of running pods per node, from which the generated history's number of nodes follows.
+/// The number of running pods per node. The number of nodes in the generated history is derived
+/// from it.
 const PODS_PER_NODE: u64 = 180;
 /// The deadline for each of the first queries, which a server that has just started may be slow to
 /// answer.
@@ -103,8 +104,8 @@ impl Week {
     }
 }
 
-/// Waits until the server has built its index of past address maps. That work runs in the
-/// background, and would disturb the next measurement.
+/// Waits until the server has finished indexing the history for queries about past address use. The
+/// indexing runs in the background, and would disturb the next measurement.
 pub(super) async fn wait_for_index(client: &Client) -> Result<(), Error> {
     loop {
         let forecasts = client.list_forecasts(Default::default()).await;

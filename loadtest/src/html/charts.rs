@@ -86,8 +86,9 @@ pub(super) fn milliseconds(latency: &Latency, us: u64) -> Option<f64> {
     (latency.count > 0).then_some(us as f64 / 1_000.0)
 }
 
-/// Returns the request types that get a latency chart. Initial ADDs and node changes yield few
-/// points, so they are included only if there are no other requests.
+/// Returns the request types that get a latency chart. The ADDs of the initial pods, and the adding
+/// and removing of nodes, yield too few points for a useful chart. They are included only if there
+/// are no other requests.
 fn timed_requests<'a>(reports: &[&'a Report]) -> BTreeSet<&'a str> {
     let points = reports.iter().flat_map(|report| &report.timeline);
     let requests = points.flat_map(|point| point.latency.keys().map(String::as_str));
@@ -108,8 +109,8 @@ fn p99_threshold(report: &Report, request: &str) -> Option<f64> {
 
 fn rates(points: &[Point]) -> Vec<Series> {
     let requests = points.iter().flat_map(|point| point.per_second.keys());
-    // Leave out hand-overs of static addresses. Each is a DEL plus an ADD, which already have their
-    // own lines.
+    // Leave out the moves of static addresses from one pod to the next. Each move consists of a DEL
+    // and an ADD, which already have their own lines in the chart.
     by_name(
         requests.filter(|request| *request != HAND_OVER),
         points,

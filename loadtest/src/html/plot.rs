@@ -92,8 +92,8 @@ impl<'a> Scales<'a> {
             .flatten()
             .map(|sample| sample.top)
             .fold(0.0, f64::max);
-        // Extend the axis only for thresholds up to three times the peak. A higher one would
-        // flatten the lines.
+        // Extend the axis to show a threshold only if the threshold is at most three times the
+        // highest value. A longer axis would squeeze the data into flat lines.
         let thresholds = charts()
             .filter_map(|chart| chart.p99_threshold)
             .filter(|limit| *limit <= 3.0 * peak);
@@ -192,8 +192,8 @@ impl<'a> Scales<'a> {
             .y_label_area_size(140)
             .build_cartesian_2d(0.0..self.seconds, 0.0..self.top)?;
         self.axes(&mut canvas)?;
-        // Draw the series in reverse order, so that an empty layer does not paint over the edge of
-        // the layer below it.
+        // Draw the series in reverse order. In a stacked chart, a series whose values are zero
+        // would otherwise paint over the top edge of the series below it.
         for (series, samples) in chart
             .series
             .iter()

@@ -8,8 +8,8 @@ use crate::report::{Election, Report, Round, Tester};
 
 pub(super) fn verdict(report: &Report) -> Option<Html> {
     let (class, result) = match report.holds() {
-        // Do not show a report without thresholds as passed. Releases without thresholds passed a
-        // run even if every request failed.
+        // Do not show a report without thresholds as passed. Such a report comes from an older
+        // release, which passed a run even if every request failed.
         true if report.thresholds.is_empty() => (
             "verdict warn",
             "NOT JUDGED: this report has no thresholds".to_owned(),
