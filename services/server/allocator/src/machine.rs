@@ -28,8 +28,8 @@ pub struct Machine<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     Same,
-    /// The boot ID differs, and nothing indicates another machine. A cloned machine looks like this
-    /// too, until both machines have been seen running.
+    /// The boot ID differs, and nothing suggests that this is another machine. A cloned machine
+    /// also looks like a reboot, until both machines have been seen running.
     Rebooted,
     /// The boot ID matches but the machine ID differs, as it does for containers on the same host.
     SharesKernel,
@@ -44,8 +44,8 @@ pub enum Relation {
     Unknown,
 }
 
-/// Returns true if the text has the format of machine-id(5). Any other node identity was assigned
-/// by a cloud or a person, and never changes.
+/// Returns true if a node identity has the format of machine-id(5). An identity in any other format
+/// was assigned by a cloud or a person, and never changes.
 pub fn is_machine_id(text: &str) -> bool {
     text == "uninitialized" || text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
@@ -60,8 +60,8 @@ impl<'a> Sighting<'a> {
 }
 
 impl<'a> Machine<'a> {
-    /// Returns a node's machine as its agent identifies it, which is by the node's registered
-    /// identity.
+    /// Returns a node's machine for comparison with reports from its agent. The agent identifies
+    /// its machine by the node's registered identity.
     pub fn of_agent(node: &'a Node, session: Option<&'a Session>) -> Self {
         Self {
             last: Sighting {
@@ -73,8 +73,9 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// Returns a node's machine for comparison with reports of the CNI plugin or a kubelet. Those
-    /// report only machine IDs, so any other kind of node identity is treated as unknown.
+    /// Returns a node's machine for comparison with reports from the CNI plugin or a kubelet. They
+    /// report only machine IDs. So if the node's identity is not a machine ID, it is treated as
+    /// unknown.
     pub fn of_node(node: &'a Node, session: Option<&'a Session>) -> Self {
         let mut known = Self::of_agent(node, session);
         if !node.names_its_machine() || !is_machine_id(known.last.machine) {

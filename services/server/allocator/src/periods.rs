@@ -28,13 +28,13 @@ pub struct Periods {
     /// How long a node collects newly arrived pods before planning, so that one cloud API call
     /// serves them all.
     pub gather_ms: u64,
-    /// How long a command is willing to wait for an optional lookup in the cloud. The first request
-    /// for a vSwitch's addresses waits equally long for the scan of that vSwitch.
+    /// How long a command waits for an optional lookup in the cloud. The same timeout applies when
+    /// the first request for a vSwitch's addresses waits for the scan of that vSwitch.
     pub lookup_ms: u64,
 }
 
-/// The schedule of a periodic task: the delay after a leader's term starts, and the interval from
-/// then on.
+/// The schedule of a periodic task. `first_ms` is the delay after this server becomes the leader,
+/// and `every_ms` is the interval from then on.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Schedule {
     pub first_ms: u64,
@@ -57,8 +57,9 @@ impl Default for Periods {
             survey: Schedule::new(15_000, 600_000),
             types_retry_ms: 30_000,
             surplus_ms: 60_000,
-            // This is enough to batch the pods that the scheduler places in one burst. The kubelet
-            // takes longer than that to send their ADDs.
+            // This delay is long enough to batch the pods that the scheduler places in one burst.
+            // It does not slow them down, because the kubelet takes longer than this to send their
+            // ADDs.
             gather_ms: 20,
             lookup_ms: 2_000,
         }

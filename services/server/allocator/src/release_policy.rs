@@ -6,12 +6,12 @@ use berth_domain::row::Policy;
 use berthd_facts::annotations::plain;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The default release policy for an address that a pod requests by annotation. The address is kept
-/// for ten minutes after its last pod, unless the pod or its PodNetworking rule sets another
-/// policy.
+/// The default release policy for a specific address that a pod requests by annotation. The address
+/// is kept for ten minutes after its last pod is gone. The pod or its PodNetworking rule can set
+/// another policy.
 pub(crate) const OF_NAMED_ADDRESS: Policy = Policy::Ttl { ttl_ms: 600_000 };
-/// The minimum TTL of a claim. A shorter one would not survive rescheduling, for which a new node
-/// may have to start and pull images.
+/// The minimum TTL of a claim. With a shorter TTL, the claim could expire while its pod is being
+/// rescheduled. A new node may have to start and pull images first.
 const TTL_LEAST_MS: u64 = 300_000;
 /// The maximum TTL of a claim, which is ten years. For longer than that, use the policy `keep`.
 const TTL_MOST_MS: u64 = 315_360_000_000;
@@ -44,8 +44,9 @@ pub fn parse(text: &str) -> Result<Policy, String> {
             let refused = |why: &str| format!("{text:?} is not a release policy{why}: {FORM}");
             let parts = text.split_once('=').filter(|(key, _)| plain(key) == "ttl");
             let (key, length) = parts.ok_or_else(|| refused(""))?;
-            // Lowercase the unit only if "ttl" is not in lower case either. In "ttl=10M", the
-            // capital M may be meant as months, whereas "TTL=10M" is simply all upper case.
+            // Lowercase the unit only if the key "ttl" is not in lower case either. In "ttl=10M",
+            // the user may have meant months, so the M must not be read as minutes. "TTL=10M" is
+            // simply written in upper case.
             let length = match key.trim() {
                 "ttl" => length.to_owned(),
                 _ => length.to_lowercase(),
@@ -65,8 +66,8 @@ pub fn parse(text: &str) -> Result<Policy, String> {
     }
 }
 
-/// Formats a release policy. A TTL is written in the largest unit that represents it exactly.
-/// "keep" is written as "never", because released programs compare against that text.
+/// Formats a release policy. A TTL is written in the largest unit that represents it exactly. The
+/// policy "keep" is written as "never", because already released Berth programs expect that text.
 pub fn text(policy: Policy) -> String {
     match policy {
         Policy::Never => "never".into(),

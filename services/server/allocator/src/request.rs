@@ -36,8 +36,9 @@ pub struct AddressRequest {
     pub policy: Part<Policy>,
     /// The PodNetworking rule that applies to the pod.
     pub rule: Option<Arc<PodNetworking>>,
-    /// What the pod requests, regardless of any existing claim. This is used whenever the pod needs
-    /// a new address, including in another zone or when its template has no free slot.
+    /// What the pod itself requests, regardless of any existing claim. This is used whenever the
+    /// pod needs a new address. That includes a pod that has moved to another zone, or whose claim
+    /// template has no free slot.
     pub asked: Asked,
 }
 
@@ -73,9 +74,9 @@ impl AddressRequest {
         if request.asked.policy.annotation().is_some() {
             request.policy.or(&request.asked.policy);
         }
-        // A claim that an administrator created or changed takes precedence over the PodNetworking
-        // rule. A claim that an ADD created does not, because it only records what was requested at
-        // the time.
+        // If an administrator created or changed the claim, its settings take precedence over the
+        // PodNetworking rule. If an ADD created it, the rule takes precedence, because such a claim
+        // only records what was requested at the time.
         let existing = request.existing.clone();
         if let Some(claim) = existing.as_ref().filter(|row| row.first_add_wall_ms == 0) {
             request.follow_claim(claim);
@@ -89,8 +90,8 @@ impl AddressRequest {
         request
     }
 
-    /// Computes the request for the pod's `eth0`. This is for callers that have neither the pod's
-    /// sandbox nor its network.
+    /// Computes the request for the pod's `eth0`. This is for callers that know only the pod, and
+    /// not its sandbox or network.
     pub fn of_pod(pod: &Pod, rows: &impl Rows) -> Self {
         Self::of(pod, &Interface::eth0(pod, rows), rows)
     }
@@ -102,9 +103,13 @@ impl AddressRequest {
         }
     }
 
-    /// Chooses the claim, in this order of preference: the pod's existing own claim, its
-    /// IPAMClaim's, a claim named by key, its virtual machine's, a template's slot, or a new claim
-    /// of its own.
+    /// Chooses the pod's claim. The order of preference is:
+    /// 1. the existing claim that is named after the pod,
+    /// 2. the claim of the pod's IPAMClaim,
+    /// 3. a claim that the pod names by key,
+    /// 4. the claim of the pod's virtual machine,
+    /// 5. a slot of a claim template,
+    /// 6. a new claim that is named after the pod.
     fn choose_claim(&mut self, pod: &Pod, interface: &Interface<'_>, rows: &impl Rows) {
         let row = |identity| rows.claim_row(&pod.claim_name(identity)).cloned();
         let asked = &self.asked;
@@ -122,9 +127,9 @@ impl AddressRequest {
         } else {
             let key = asked.key().cloned();
             self.existing = key.and_then(|key| row(ClaimIdentity::Key(key)));
-            // With the policies `delete` and `scale-down`, give a new annotated address a claim
-            // named after the pod. Those policies depend on one pod's name, which a claim keyed by
-            // the address does not have.
+            // A new claim for an annotated address is normally keyed by that address. With the
+            // policies `delete` and `scale-down`, name it after the pod instead. Those policies
+            // need to know which pod the claim belongs to.
             let is_by_name = matches!(
                 asked.policy.get(),
                 Some(Policy::Delete | Policy::OnScaleDown)
@@ -168,8 +173,9 @@ impl AddressRequest {
         }
     }
 
-    /// Describes the parts of the request that are set, for users. Each phrase ends with the source
-    /// of its values.
+    /// Describes the request for users, as a list of phrases. Only the parts that are set are
+    /// included. Each phrase ends with the source of its values in parentheses, such as an
+    /// annotation or a rule.
     pub fn described(&self, rows: &impl Rows) -> Vec<String> {
         let claim = self.claim.described(|wanted| match wanted {
             Wanted::Own => "a static address of its own".to_owned(),

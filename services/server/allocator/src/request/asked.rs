@@ -1,5 +1,5 @@
 //! Reads what a pod requests for one interface through its annotations, PodNetworking rule and
-//! claim template. An existing claim of the pod's own is not considered here.
+//! claim template. Any claim that the pod already has is ignored here.
 
 use super::{Addresses, Fit, Interface, Part, Pod, Rows, Source, Wanted, listed, no_statics};
 use crate::release_policy;
@@ -19,8 +19,9 @@ use std::sync::Arc;
 /// What a pod requests for one interface, regardless of any claim that it already has.
 #[derive(Clone, Debug, Default)]
 pub struct Asked {
-    /// The claim that the pod may share with other pods. This is the key in its annotation, or else
-    /// a key for its annotated address, or else its claim template.
+    /// The requested claim, if it is of a kind that different pods can use. This is the claim key
+    /// in the pod's annotation, or else a key derived from the pod's annotated address, or else the
+    /// pod's claim template.
     pub shared: Part<Wanted>,
     /// The addresses in the pod's address annotation.
     pub addresses: Part<Addresses>,
@@ -32,7 +33,8 @@ pub struct Asked {
     /// True if the pod's annotation has the policy `scale-down`, which is valid only for a
     /// StatefulSet's pod.
     pub needs_stateful_set: bool,
-    /// Whether the pod's own claim may get a new address if the pod is scheduled to another zone.
+    /// Whether the claim that is named after the pod may get a new address when the pod is
+    /// scheduled to another zone.
     pub may_change_zone: Part<bool>,
 }
 

@@ -58,8 +58,8 @@ pub enum Fit {
     No,
 }
 
-/// The placement for callers that have no information about the pod's other interfaces. It accepts
-/// every address for this interface.
+/// A [`Placement`] that accepts every static address for the interface. It is for callers that know
+/// nothing about the pod's other interfaces.
 pub struct Unplaced;
 
 /// Read access to the rows that an address request depends on. Both the ledger and the leader's
@@ -72,14 +72,14 @@ pub trait Rows {
     fn claim_row(&self, name: &ClaimName) -> Option<&Arc<Claim>>;
     /// Returns the claim that has this address, if any.
     fn claim_with(&self, address: IpAddr) -> Option<&Arc<Claim>>;
-    /// Returns claim keys in the namespace of `name`. The result includes at least all keys that
-    /// differ from its key only in letter case.
+    /// Returns claim keys that may be similar to the key in `name`, from the same namespace. The
+    /// result includes at least every key that differs from it only in letter case.
     fn keys_near(&self, name: &ClaimName) -> impl Iterator<Item = &str>;
-    /// Returns the allocation of the attachment that currently holds a claim.
+    /// Returns the allocation of the pod interface `key`, which must currently hold a claim.
     fn holder_row(&self, key: &AttachmentKey) -> Option<&Allocation>;
 
     /// Returns the name of the pod that holds the claim. If no pod holds it, returns the pod that
-    /// the claim is named after, or else its recorded last pod.
+    /// the claim is named after. Failing that, returns the last pod that the claim has recorded.
     fn last_pod<'a>(&'a self, claim: &'a Claim) -> Option<&'a PodName> {
         match &claim.state {
             ClaimState::Bound { key, .. } => Some(&self.holder_row(key)?.pod.name),
@@ -146,8 +146,9 @@ impl Pod {
 
     /// Returns the PodNetworking rule that applies to the pod, if any.
     pub fn rule(&self, rows: &impl Rows) -> Option<Arc<PodNetworking>> {
-        // Apply no rule without labels, or to a load test's pods. A rule that selects all pods
-        // would otherwise give those pods addresses from real vSwitches.
+        // No rule applies if the pod's labels are unknown, or if the pod belongs to a load test.
+        // Otherwise a rule that selects all pods would give a load test's pods addresses from real
+        // vSwitches.
         if !self.has_labels || self.named.cluster.is_load_test() {
             return None;
         }
@@ -171,8 +172,9 @@ impl Pod {
             })
         };
         let mut selecting = pod.fact.templates(near());
-        // For a pod without an owner, also match templates in which a pod with this name had a
-        // slot. Velero restores pods without their owner, which adopts them only later.
+        // If the pod has no owner, also accept templates in which a pod with the same name once had
+        // a slot. Velero restores pods without their owner reference, and the owner adopts them
+        // only later.
         if selecting.is_empty() && pod.fact.owner.is_empty() {
             selecting.extend(near().filter(|row| {
                 row.selection()
@@ -204,9 +206,9 @@ impl<'a> Interface<'a> {
         }
     }
 
-    /// Returns the value of the Berth annotation `known` for this interface. If it is not set,
-    /// returns the equivalent annotation of another IPAM plugin, provided that the network honours
-    /// those.
+    /// Returns the value of the Berth annotation named `known` for this interface. If it is not
+    /// set, this falls back to the equivalent annotation of another IPAM plugin. The fallback
+    /// applies only if the network honours such annotations.
     pub(crate) fn said(&self, fact: &PodFact, known: &str) -> Option<Said> {
         if fact.annotations.is_empty() {
             return None;

@@ -1,5 +1,6 @@
-//! Picks a StatefulSet pod's addresses from the list in its annotation. The pod gets the entry that
-//! a pod with its name had last, or else the entry for its ordinal.
+//! Picks a StatefulSet pod's addresses from the list in its annotation. If a pod with the same name
+//! has used an entry before, the pod gets that entry again. Otherwise it gets the entry that
+//! matches its ordinal.
 
 use super::{Addresses, Pod, Rows};
 use berth_domain::row::{Claim, ClaimState};
@@ -35,8 +36,9 @@ pub(super) fn pick(list: &AddressList, pod: &Pod, rows: &impl Rows) -> Result<Ad
         let place = ordinal.checked_sub(pod.first_ordinal?)?;
         (place < count).then_some(place)
     };
-    // Also prefer the entry at the ordinal modulo the list's length. Pods that replace
-    // lower-numbered ones then choose different entries, even if they start at the same time.
+    // As a second preference, use the entry at the ordinal modulo the length of the list. When
+    // several new pods replace lower-numbered ones, they then pick different entries, even if they
+    // start at the same time.
     let preferred = place_of(ordinal).into_iter().chain([ordinal % count]);
     let mut places = preferred.chain(0..count.min(SEARCHED_MAX));
     let mut last = None;
@@ -55,8 +57,9 @@ pub(super) fn pick(list: &AddressList, pod: &Pod, rows: &impl Rows) -> Result<Ad
         return Ok(Addresses::Within(list.ranges()));
     }
     let by_ordinal = place_of(ordinal).ok_or_else(too_few)?;
-    // Skip only entries that belong to current pods of the same StatefulSet. A StatefulSet that
-    // replaces another must inherit its addresses in order.
+    // Skip an entry only if it belongs to a current pod of the same StatefulSet. Entries that
+    // another StatefulSet used are not skipped, so that a replacement StatefulSet inherits the
+    // addresses in order.
     let is_reserved = |claim: &Claim| {
         let other = rows.last_pod(claim).and_then(stateful_set_of);
         other.is_some_and(|(its_set, ordinal)| its_set == set && place_of(ordinal).is_some())

@@ -37,8 +37,9 @@ pub enum Source {
 pub enum Addresses {
     /// Exactly these addresses. There is at most one per IP family, with IPv4 first.
     Exactly(Vec<IpAddr>),
-    /// Any address in these ranges. They come from a claim template, or from an annotation's list
-    /// while the pod's position in it is unknown.
+    /// Any address in these ranges. The ranges come from a claim template, or from the address list
+    /// in a pod's annotation. The list is used in this way as long as the pod's position in it is
+    /// unknown.
     Within(Vec<AddressRange>),
 }
 

@@ -19,8 +19,8 @@ pub fn ordinal_slot(
     ordinal.checked_sub(ordinals.map_or(0, |(range, _)| range.start))
 }
 
-/// Returns the pod that holds the slot, or held it last. A pod from a workload that the template no
-/// longer selects is ignored.
+/// Returns the pod that holds a template's slot (numbered claim), or that held it last. Returns
+/// `None` if that pod belongs to a workload which the template no longer selects.
 pub(crate) fn pod_of_slot<'a>(
     template: &ClaimTemplate,
     number: u32,
@@ -35,11 +35,11 @@ pub fn last_slot(template: &ClaimTemplate, pod: &PodName, rows: &impl Rows) -> O
     (0..template.slots).find(|number| pod_of_slot(template, *number, rows) == Some(pod))
 }
 
-/// Returns the only slot that the pod may take: the one that a pod with its name had last, or else
-/// the one for its ordinal.
+/// Returns the only slot (numbered claim) that the pod may take. That is the slot that a pod with
+/// the same name had last, or else the slot that matches the pod's ordinal.
 ///
-/// Returns `None` if the pod may take any free slot. That is also the case if its ordinal's slot
-/// belongs to another pod, because it would wait for that slot forever.
+/// Returns `None` if the pod may take any free slot. This includes the case that the slot for its
+/// ordinal belongs to another pod. The pod would otherwise wait for that slot forever.
 pub fn own_slot(
     template: &ClaimTemplate,
     pod: &PodName,
@@ -53,8 +53,9 @@ pub fn own_slot(
     })
 }
 
-/// Returns the pod for which a free slot is being kept. That is the slot's last pod, if it still
-/// exists and requests a slot, or if its StatefulSet will create it again.
+/// Returns the pod for which a free slot (numbered claim) is reserved, if any. A slot is reserved
+/// for the pod that had it last in two cases: that pod still exists and requests a slot, or its
+/// StatefulSet will create it again.
 pub fn reserved_for<'a>(
     template: &ClaimTemplate,
     number: u32,

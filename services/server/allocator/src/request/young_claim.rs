@@ -1,5 +1,5 @@
-//! Recognizes a claim that an ADD created because the pod started just before its claim template or
-//! PodNetworking rule was applied.
+//! Detects a race in which a pod starts just before its claim template or PodNetworking rule is
+//! applied. The pod's ADD then creates a claim that ignores the template or rule.
 
 use super::{AddressRequest, Rows, Wanted};
 use berth_domain::id::ClaimIdentity;
@@ -7,9 +7,11 @@ use berthd_facts::Facts;
 use berthd_facts::declared::{RULE, TEMPLATE, is_young};
 
 impl AddressRequest {
-    /// Returns true if the pod's own claim should be ended when the pod next starts. That is the
-    /// case if the claim has had only one sandbox, and was created just before a claim template for
-    /// the pod, or a rule with other vSwitches.
+    /// Returns true if the pod's claim should be ended the next time that the pod starts. Two
+    /// conditions must hold:
+    /// - Only one sandbox has ever used the claim.
+    /// - The claim was created just before a claim template that selects the pod, or just before a
+    ///   rule that gives the pod other vSwitches.
     pub fn claim_gives_way(&self, rows: &impl Rows, facts: &Facts) -> bool {
         let Some(claim) = self
             .existing

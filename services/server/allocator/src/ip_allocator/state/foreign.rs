@@ -1,5 +1,5 @@
-//! Avoids addresses that other cloud resources use or may use in the vSwitch, but that the ledger
-//! does not record as foreign.
+//! Avoids addresses that other cloud resources use or may use in the vSwitch. The ledger records
+//! known addresses of that kind as foreign. This module covers the ones that it does not record.
 
 use super::{Effect, IpAllocatorState};
 use crate::periods::PERIODS;
@@ -21,17 +21,19 @@ pub(super) struct Avoidance {
     hidden_conflicts: u32,
     /// The IPv6 blocks that other cloud resources use, sorted and without overlaps.
     blocks: Arc<[IpNet]>,
-    /// The address ranges that an administrator is having removed from the ENIs.
+    /// The address ranges that an administrator's command needs to have removed from all ENIs.
     pub wanted: Vec<AddressRange>,
 }
 
 impl Avoidance {
-    /// Returns the ranges from which to take addresses first, or `None` if there is no preference.
-    /// They exclude other resources' IPv6 blocks, and the ranges that an administrator is freeing.
+    /// Returns the ranges from which addresses should be taken first, or `None` if there is no
+    /// preference. The ranges exclude the IPv6 blocks of other resources, and the ranges that an
+    /// administrator is freeing.
     ///
-    /// Resources that the cloud does not list tend to use a contiguous block. So each conflict with
-    /// one moves the start: to the middle of the vSwitch, then to its quarters, its eighths, and so
-    /// on.
+    /// An address can also turn out to be used by a resource that the cloud does not list. Such
+    /// resources tend to use a contiguous block. So after each such conflict, the ranges start
+    /// somewhere else: first in the middle of the vSwitch, then at its quarters, its eighths, and
+    /// so on.
     pub fn preferred_ranges(&self, row: &VSwitch) -> Option<Vec<AddressRange>> {
         let fraction = u128::from(self.hidden_conflicts).reverse_bits();
         let subnets = row.ipv4.iter().chain(&row.ipv6);
@@ -82,8 +84,8 @@ fn tail(subnet: &Subnet, fraction: u128) -> AddressRange {
 }
 
 impl IpAllocatorState {
-    /// Returns true if a new scan of the vSwitch may be requested. That is the case at most once
-    /// per [`SURVEY_FRESH_MS`], and only for a cloud vSwitch.
+    /// Returns true if a new scan of the vSwitch may be requested now. Scans are allowed only for a
+    /// cloud vSwitch, and at most once per [`SURVEY_FRESH_MS`].
     pub(crate) fn take_survey_turn(&mut self, now_ms: u64) -> bool {
         let is_due = self.row.cloud.is_some() && now_ms >= self.foreign.next_survey_ms;
         if is_due {

@@ -6,11 +6,12 @@ use berth_domain::apply::ADDRESSES_MAX;
 use berth_domain::command::{Command, Forget};
 use std::net::IpAddr;
 
-/// How long surplus rows must exist before they are deleted. By then, a new leader has learned
-/// which addresses the nodes' NetworkPolicy rules still associate with previous pods.
+/// How long the ledger must have had surplus rows for free addresses before they are deleted. The
+/// delay gives a new leader time to learn which of these addresses are still in some node's
+/// NetworkPolicy rules. The rows of those addresses must be kept.
 const SURPLUS_MS: u64 = 30_000;
-/// The number of surplus rows that is tolerated. Deleting so few is not worth an event in the
-/// history.
+/// The number of surplus rows for free addresses that the ledger may keep. Deleting so few rows is
+/// not worth an event in the history.
 const SURPLUS_MIN: usize = 32;
 
 #[derive(Debug, Default)]
@@ -38,8 +39,9 @@ impl IpAllocatorState {
         if now_ms < due_ms {
             return out.push(Effect::WakeAt(due_ms));
         }
-        // Keep the rows of addresses that an unresponsive node's NetworkPolicy rules may still
-        // associate with a previous pod. The next leader needs those rows to find such addresses.
+        // The NetworkPolicy rules on an unresponsive node may still treat a free address as
+        // belonging to its previous pod. Keep the rows of such addresses, because the next leader
+        // needs the rows to find them.
         let known = pool.surplus().filter(|free| !self.deferred.is_stale(free));
         let mut addresses = Vec::from_iter(known.take(ADDRESSES_MAX));
         addresses.retain(|address| pool.promise(*address));

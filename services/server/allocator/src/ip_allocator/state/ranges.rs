@@ -11,9 +11,12 @@ use berthd_replica::failure::Failure;
 // === impl IpAllocatorState ===
 
 impl IpAllocatorState {
-    /// Makes the request wait for an address in the ranges to finish cooling, or fails it if none
-    /// will in time. Warm (pre-allocated) addresses in the ranges are reclaimed by the leader's
-    /// admission code instead, because only the ledger shows which of them are lent to agents.
+    /// Handles a request whose ranges have no free address. The request waits until a recently
+    /// released address in those ranges has finished its cooling period. It fails if no address
+    /// will do so in time.
+    ///
+    /// This does not reclaim warm (pre-allocated) addresses in the ranges. The leader's admission
+    /// code does that, because only the ledger shows which of them are lent to agents.
     pub(super) fn relieve_within(
         &mut self,
         ranges: &[AddressRange],

@@ -26,9 +26,9 @@ pub(super) enum Relief {
 // === impl IpAllocatorState ===
 
 impl IpAllocatorState {
-    /// Sets the addresses that some node's NetworkPolicy rules still associate with a previous pod.
-    /// From now on, they go only to waiting pods, and only if no other address is available
-    /// quickly.
+    /// Sets the free addresses that the NetworkPolicy rules on some node still treat as belonging
+    /// to a previous pod. From now on, they are not used for pre-allocation. A waiting pod gets one
+    /// only if no other address will be available soon.
     pub fn set_stale_peers(&mut self, stale_peers: Option<Arc<HashSet<IpAddr>>>) {
         let pool = match &mut self.pool {
             Pool::Ready(pool, _) => Some(&mut **pool),
@@ -37,8 +37,9 @@ impl IpAllocatorState {
         self.deferred.set_stale_peers(stale_peers, pool);
     }
 
-    /// Goes through the waiting requests in order, and grants free addresses to them. If there are
-    /// none, it starts freeing some, or fails the request if that cannot succeed in time.
+    /// Serves the waiting requests in order, by granting free addresses to them. If there are no
+    /// free addresses, it starts to free some. A request fails if that cannot succeed before its
+    /// deadline.
     pub(super) fn serve(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
         if matches!(self.pool, Pool::Loading(_)) {
             return;
@@ -89,9 +90,10 @@ impl IpAllocatorState {
             None => self.relieve(&waiting, pods, now_ms, out),
             Some(ranges) => self.relieve_within(ranges, waiting.give_up_at_ms, now_ms, out),
         };
-        // Fall back to addresses that NetworkPolicy rules still associate with a previous pod,
-        // unless others are about to be freed. Freeing cooled or warm addresses takes just one log
-        // entry, and no pod should wait longer than that.
+        // As a last resort, use addresses that NetworkPolicy rules still treat as belonging to a
+        // previous pod. Skip this only if other addresses are about to be freed. Freeing cooled or
+        // warm addresses takes just one log entry, which is the longest that a pod should have to
+        // wait.
         let is_relief_near =
             matches!(relief, Relief::Waits) && (self.expiring || !self.reclaiming.is_empty());
         if !is_relief_near && let Pool::Ready(pool, _) = &mut self.pool {
@@ -154,13 +156,14 @@ impl IpAllocatorState {
         }
     }
 
-    /// Tries to free addresses for a request that found none. It uses these sources, in order:
-    /// 1. Addresses whose cooling period has ended.
-    /// 2. Warm (pre-allocated) addresses of the nodes that have the most.
-    /// 3. Whichever comes first: a reserved address is returned, another address finishes cooling,
-    ///    or a node that declined can be asked again.
+    /// Tries to free addresses for a request that found none. The sources are tried in this order:
+    /// 1. Released addresses whose cooling period has ended.
+    /// 2. Warm (pre-allocated) addresses, from the nodes that have the most.
+    /// 3. Waiting for the first of three events: a reserved address is returned, another cooling
+    ///    period ends, or a node that kept its warm addresses can be asked again.
     ///
-    /// There are no other sources, so a request that cannot wait for these fails immediately.
+    /// There are no other sources. So if none of these can help before the request's deadline, the
+    /// request fails immediately.
     fn relieve(
         &mut self,
         waiting: &Waiting,
@@ -223,12 +226,12 @@ impl IpAllocatorState {
         keeping.map(|(_, until_ms)| *until_ms).min()
     }
 
-    /// Starts reclaiming warm (pre-allocated) addresses from the nodes that have the most, and
-    /// returns true if any are being reclaimed.
+    /// Starts reclaiming warm (pre-allocated) addresses from the nodes that have the most. Returns
+    /// true if any addresses are being reclaimed.
     ///
-    /// It takes a few more than the waiting pods need, to serve the next pods too. But no
-    /// additional node is asked just for those, because that costs whole ENIs where each pod has
-    /// its own.
+    /// It takes a few more addresses than the waiting pods need, to serve the next pods too.
+    /// However, no additional node is asked just for these extra addresses. On a node where each
+    /// pod has its own ENI, that would mean deleting whole ENIs.
     fn reclaim(
         &mut self,
         families: Families,
@@ -283,8 +286,8 @@ impl IpAllocatorState {
         counts.families().any(|(_, family)| family.releasing > 0)
     }
 
-    /// Records that one node has answered a request to release addresses. After the last answer,
-    /// addresses that were not freed are counted as warm (pre-allocated) on their nodes again.
+    /// Records that one node has answered a request to release its warm (pre-allocated) addresses.
+    /// Once all nodes have answered, any addresses that were not freed count as warm again.
     pub(super) fn reclaimed(&mut self) {
         self.asked = self.asked.saturating_sub(1);
         if self.asked > 0 {
