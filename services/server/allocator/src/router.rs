@@ -1,10 +1,12 @@
 //! The router, which passes each request to the right actor, starts actors on demand, and forwards
 //! applied ledger changes to them.
 //!
-//! Each process has one router, which outlives leader terms. It starts a term's actors once this
-//! leader has applied an entry of that term, and stops them when the term ends. All raft events
-//! pass through the router, so an actor always receives a ledger change before the proposal result
-//! that depends on it.
+//! Each process has one router, which lives across leader terms. When this server becomes the
+//! leader and has applied an entry of its new term, the router starts the other actors. It stops
+//! them when the term ends.
+//!
+//! All raft events pass through the router. This ensures that an actor always receives a ledger
+//! change before the result of the proposal that caused it.
 
 mod actors;
 mod cloud_limits;
@@ -78,8 +80,8 @@ pub struct Router {
     sessions: Sessions,
     ledger: LedgerReader,
     role: Role,
-    /// Publishes this server's raft role. Unlike in `role`, `ready` is set only once the term's
-    /// actors are running.
+    /// Publishes this server's raft role. The published `ready` flag is stricter than the one in
+    /// `role`: it is set only once the leader's actors are running.
     announced: watch::Sender<Role>,
     first_version: ClusterVersion,
     provision: Option<Provision>,
@@ -225,8 +227,8 @@ impl Router {
             return;
         };
         let clock = clock.unwrap_or_else(|| {
-            // Start the ledger clock now, and not at the time of the snapshot. This makes ledger
-            // time run slightly behind, which can only delay expiries.
+            // Start the ledger clock from now, although the snapshot is slightly older. Ledger time
+            // then runs a little behind, which is safe because it can only delay expiries.
             let clock = LedgerClock::start(start.ledger_ms, context.now_ms());
             self.journal.deliver(Begin {
                 clock,

@@ -30,8 +30,9 @@ pub(super) struct TermActors {
     pub cloud: Option<Address<CloudActor>>,
     pub mailboxes: Mailboxes,
     pub housekeeping: Housekeeping,
-    /// True while a new cluster's first leader is waiting for the initial cluster version to be
-    /// committed. The leader is not ready until then, because it would reject commands as too new.
+    /// True while the first leader of a new cluster is waiting for the initial cluster version to
+    /// be committed. The leader is not ready until then. It would reject any command that needs a
+    /// newer cluster version.
     pub awaits_first_version: bool,
 }
 
@@ -40,8 +41,8 @@ pub(super) struct TermActors {
 pub struct Mailboxes {
     /// The capacity of a node's mailbox. A node starts at most a few hundred pods.
     pub node: usize,
-    /// The capacity of a vSwitch's mailbox. Each node has at most one request per kind of address
-    /// pending.
+    /// The capacity of a vSwitch's mailbox. Each node has at most one pending request for each kind
+    /// of address.
     pub vswitch: usize,
 }
 
@@ -86,8 +87,9 @@ impl TermActors {
         address
     }
 
-    /// Returns the reason why a node in a pool cannot get more addresses: a cloud error for one of
-    /// the pool's vSwitches in its zone, or else its reduced capacity.
+    /// Returns the reason why a node in a pool cannot get more addresses. This is a cloud error for
+    /// one of the pool's vSwitches in the node's zone, if there is one. Otherwise it is the node's
+    /// reduced capacity.
     pub fn trouble(&self, node: NodeId) -> Option<String> {
         let (view, troubles) = (self.term.view.borrow(), self.term.troubles.borrow());
         let node = view.node_by_id(node)?;
@@ -137,8 +139,9 @@ impl TermActors {
         }
     }
 
-    /// Applies ledger changes to the shared view, and then forwards them to the actors. In this
-    /// order, the view is always at least as new as the changes that an actor has received.
+    /// Applies ledger changes to the shared view of the ledger, and then forwards them to the
+    /// actors. This order ensures that the view already includes every change that an actor
+    /// receives.
     pub fn apply(&mut self, effects: Vec<Effect>, spawner: &Spawner) {
         let mut batches = Batches::default();
         for effect in &effects {
@@ -189,8 +192,9 @@ impl TermActors {
         }
     }
 
-    /// Sends the rare changes that affect all actors, because they change which addresses are
-    /// usable. They are sent before the other changes of the same batch.
+    /// Sends ledger changes to the actors of all nodes and vSwitches. These are the rare changes
+    /// that affect which addresses are usable. They are sent before the other changes of the same
+    /// batch.
     fn tell_everyone(&self, changes: &[Dated]) {
         if changes.is_empty() {
             return;

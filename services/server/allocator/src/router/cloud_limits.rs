@@ -8,9 +8,9 @@ use berth_domain::id::NodeId;
 use berth_domain::version::AUDIT;
 use std::collections::BTreeMap;
 
-/// How long a cloud error still restricts scheduling after its retry pause has ended, which covers
-/// the time of the retry. The restriction must end eventually, because only a new pod would trigger
-/// another attempt.
+/// After a cloud error, Berth pauses before it retries. The scheduler keeps avoiding the affected
+/// resources for this long after the pause, to give the retry time to finish. It must not avoid
+/// them forever, because only a new pod would trigger another attempt.
 const GRACE_MS: u64 = 30_000;
 
 /// Requests the current [`CloudLimits`]. A server that is not the leader drops the reply.

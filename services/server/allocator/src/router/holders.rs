@@ -1,5 +1,6 @@
-//! Acts on [the verdicts](crate::holder) about pods that hold addresses. It fences such pods (cuts
-//! them off from the network), and releases the addresses of those that are gone.
+//! Acts when [`crate::holder`] concludes that a pod which holds an address is gone or must be cut
+//! off. It fences such pods, which means cutting them off from the network. It releases the
+//! addresses of pods that are gone.
 //!
 //! The results of these proposals are ignored, because the checks run again every second and repeat
 //! whatever failed.
@@ -24,8 +25,9 @@ impl TermActors {
         }
     }
 
-    /// Checks the current pod of every claim that an ADD is waiting for. All of them are checked,
-    /// because many different changes in Kubernetes can affect the verdict.
+    /// For every claim that an ADD is waiting for, checks whether the pod that holds the claim is
+    /// gone. All such claims are checked, because many different changes in Kubernetes can affect
+    /// the answer.
     pub(super) fn hand_over_all(&self) {
         let mut awaited = Vec::from_iter(self.term.watchers.borrow().keys().cloned());
         awaited.sort();
@@ -36,9 +38,10 @@ impl TermActors {
         let view = self.term.view.borrow();
         let judge = Judge::new(&*view, &self.term.facts, &self.term.sessions);
         for claim in awaited.iter().filter_map(|name| view.claim(name)) {
-            // Skip a claim that has a standby sandbox from a live migration. The wait for the old
-            // pod's fence is tied to the claim's generation, which the standby would replace. Such
-            // an old pod is released by its DEL instead.
+            // Skip a claim that has a second (standby) sandbox from a live migration. The wait
+            // until the old pod is cut off is tied to the claim's generation, and the standby would
+            // replace that generation. In this case the old pod's address is released by its DEL
+            // instead.
             if let ClaimState::Bound { key, .. } = &claim.state
                 && claim.standby().is_none()
                 && let Some(row) = view.static_sandbox(key)
@@ -48,8 +51,9 @@ impl TermActors {
         }
     }
 
-    /// Updates the list of nodes to probe, and advances every existing fence, even if no pod is
-    /// waiting for its address any more.
+    /// Updates the list of nodes to probe, and continues the work on every fence. A fence is a
+    /// record that an old pod must be cut off from the network. The work continues even if no pod
+    /// is waiting for the address any more.
     pub(super) fn follow_fences(&self) {
         let view = self.term.view.borrow();
         let sessions = &self.term.sessions;
@@ -105,8 +109,8 @@ impl TermActors {
         }
     }
 
-    /// Releases the addresses of a pod that is gone. The pod is fenced first, so that its node's
-    /// agent blocks it if that agent comes back.
+    /// Releases the addresses of a pod that is gone. First it records a fence for the pod. If the
+    /// node's agent comes back, the fence makes the agent block the pod's traffic.
     fn release_holder(&self, row: &Allocation, proof: &Proof) {
         let container = &row.key.container;
         tracing::info!(%container, reason = proof.reason, "releasing the addresses of a pod that is gone, although no CNI DEL arrived");
@@ -123,8 +127,9 @@ impl TermActors {
         );
     }
 
-    /// Proposes a fence that cuts off the allocation's pod, if one is needed. Only an agent can end
-    /// a fence, so a node that never had an agent gets none.
+    /// Proposes a fence for the allocation's pod, if one is needed. A fence is a ledger record that
+    /// the pod must be cut off from the network. Only the node's agent can end a fence, so a node
+    /// that never had an agent gets none.
     fn fence(&self, row: &Allocation, proof: &Proof, by_overlay: bool) {
         let view = self.term.view.borrow();
         let known = view
@@ -146,9 +151,11 @@ impl TermActors {
         }
     }
 
-    /// Removes a released allocation's fence once the node's agent confirms that it has blocked the
-    /// pod. An older agent never confirms, so its fence is removed too, unless other nodes use it
-    /// to drop packets.
+    /// Removes the fence (the order to cut off a pod) for an allocation that has been released,
+    /// once the node's agent confirms that it has blocked the pod.
+    ///
+    /// An agent from an older release never confirms. In that case the fence is removed anyway,
+    /// unless other nodes rely on it to drop the pod's packets.
     fn remove_if_blocked(&self, node: &Node, bind: &FencedBind) {
         let epoch = self
             .term

@@ -120,8 +120,8 @@ impl Router {
         ledger.read_frozen(reply, move |ledger, _| evidence.look(ledger, after));
     }
 
-    /// Handles a DEL for an attachment that has no allocation on any node. The DEL succeeds, and
-    /// leaves a tombstone in the ledger that rejects a late ADD.
+    /// Handles a DEL for a pod interface that has no allocation on any node. The DEL succeeds. The
+    /// ledger remembers it, so that an ADD which arrives late is rejected.
     pub(super) fn release_unknown(&mut self, request: Request) {
         let (Some(leading), Request::Del { request, caller }) = (self.leading(), request) else {
             return; // the reply is dropped, which says that the outcome is not known

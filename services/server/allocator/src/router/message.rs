@@ -40,8 +40,8 @@ pub struct NodeGone;
 #[derive(Clone, Debug)]
 pub struct Scheduled(pub String);
 
-/// Frees an address that was taken back from a node for an explicit request, unless it has been
-/// allocated meanwhile.
+/// Frees an address that was taken back from a node because someone requested exactly that address.
+/// Does nothing if the address has been allocated in the meantime.
 #[derive(Clone, Copy, Debug)]
 pub struct PutBack {
     /// The vSwitch that the address belongs to.
@@ -62,6 +62,6 @@ pub struct NodeError {
     pub reply: Reply<Option<String>>,
 }
 
-/// Requests the addresses of all running node actors.
+/// Requests the actor handles of all nodes whose actors are running.
 #[derive(Debug)]
 pub struct Observe(pub Reply<BTreeMap<NodeId, Address<EniManager>>>);

@@ -1,8 +1,9 @@
-//! Scans all allocations in turn for pods that are gone without a DEL. It gets a
-//! [verdict](crate::holder) for each, and tracks how long each proof has lasted.
+//! Scans all allocations in turn, to find pods that are gone although no DEL arrived.
+//! [`crate::holder`] looks for proof that each pod is gone, and this module tracks how long each
+//! proof has held.
 //!
 //! The scan also finds nodes that were deleted from Kubernetes. Their warm (pre-allocated)
-//! addresses are freed, and a node that had registered itself is removed from the ledger.
+//! addresses are freed. If such a node had registered itself, it is also removed from the ledger.
 
 use super::owners::{NOTES_PER_LOOK, late_note};
 use crate::hand_over;
@@ -19,12 +20,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The number of allocations after which one scan stops. This keeps the scans at about 2% of a
-/// core. A full round over 150,000 pods takes 15 s, and most proofs must last longer than that
-/// anyway.
+/// One scan stops after this many allocations, which keeps the scans at about 2% of a core. A full
+/// round over 150,000 pods then takes 15 s. That is fast enough, because most proofs that a pod is
+/// gone must hold for longer anyway.
 const ROWS_PER_LOOK: usize = 10_000;
-/// The shortest time for which a recovery waits for a deleted node's report. An agent without a
-/// session retries at least every six seconds, so a running one has had three attempts by then.
+/// The shortest time that a recovery waits for a report from a node that was deleted from
+/// Kubernetes. An agent without a session retries at least every six seconds. So if the agent is
+/// still running, it has made three attempts by then.
 const REPORTED_WITHIN_MS: u64 = 20_000;
 
 /// The inputs that a scan for departed pods needs besides the ledger.
@@ -55,11 +57,11 @@ pub struct Scan {
     deserted: Vec<Arc<Node>>,
     /// How long a node must stay in `deserted` before it is cleaned up.
     deserted_for_ms: u64,
-    /// The deleted nodes whose IP addresses other nodes still send pod traffic to. Those addresses
-    /// may belong to other hosts by now.
+    /// The deleted nodes to whose IP addresses the other nodes still send pod traffic. Those IP
+    /// addresses may belong to other hosts by now.
     pub stale_endpoints: Vec<Arc<Node>>,
-    /// Commands that add pod owners to allocations, where the operator reported the owners only
-    /// after the ADD.
+    /// Commands that record a pod's owners in its allocation. They are needed when the operator
+    /// reported the owners only after the pod's ADD.
     pub late_owners: Vec<NoteOwners>,
     /// The scan covered the nodes with IDs greater than this one.
     after: NodeId,
@@ -73,8 +75,8 @@ pub struct Scan {
 pub struct Orphans {
     deserted: BTreeMap<NodeId, u64>,
     deserted_for_ms: u64,
-    /// For each allocation with a proof that its pod is gone: how long that proof must last, and
-    /// when it was first seen. The required duration also identifies the kind of proof.
+    /// The allocations whose pods appear to be gone. Each value holds how long the proof must last,
+    /// and when it was first seen. The first number also serves to tell the kinds of proof apart.
     since: BTreeMap<NodeId, BTreeMap<Generation, (u64, u64)>>,
     /// The ID of the last node that was scanned. The next scan continues after it.
     pub after: NodeId,
@@ -83,8 +85,9 @@ pub struct Orphans {
 // === impl Orphans ===
 
 impl Orphans {
-    /// Records the results of a scan, and returns the allocations whose proofs have lasted long
-    /// enough. If a proof was not seen again, its timer starts over.
+    /// Records the results of a scan. Returns the allocations whose pods have appeared to be gone
+    /// for long enough. If a scan no longer finds the proof for a pod, that pod's timer starts
+    /// over.
     pub fn take(&mut self, seen: Scan, now_ms: u64) -> Vec<Suspect> {
         self.after = seen.last.unwrap_or_default();
         self.deserted_for_ms = seen.deserted_for_ms;
@@ -162,9 +165,9 @@ impl Evidence {
             }
             let first = seen.suspects.len();
             self.suspects(ledger, node, &held, &mut seen.suspects);
-            // Treat the node as a Kubernetes node only if it registered itself, or all its pods
-            // appear to be gone. A machine that never was a Kubernetes node has no Node object
-            // either, but its containers never appear to be gone.
+            // A missing Node object means nothing if the machine never was a Kubernetes node. So
+            // require that the node registered itself, or that all its pods appear to be gone. The
+            // containers of a machine outside Kubernetes never appear to be gone.
             let is_of_kubernetes = node.joined || seen.suspects.len() - first == held.len();
             if is_of_kubernetes && self.has_stale_endpoint(ledger, node) {
                 seen.stale_endpoints.push(Arc::clone(node));
@@ -182,9 +185,10 @@ impl Evidence {
 
     /// Returns how long a recovery waits for the report of a node that was deleted from Kubernetes.
     ///
-    /// The operator's knowledge that the Node has long been missing shortens the wait only after a
-    /// rebuild by the operator itself. An old backup that a person restored may not show which
-    /// vSwitches use fencing `lease`.
+    /// The wait can be shorter if the operator knows that the Node has been missing for a long
+    /// time. However, that applies only if the operator itself rebuilt the ledger. If a person
+    /// restored an old backup, the ledger may not show which vSwitches use leases for their static
+    /// addresses.
     fn report_timeout_ms(&self, ledger: &Ledger) -> u64 {
         let orderer = ledger.recovery().map(|row| row.ordered_by.as_str());
         let is_own = orderer == Some(OPERATOR);
@@ -194,23 +198,24 @@ impl Evidence {
         let mut waiting = ledger.recovery().into_iter().flat_map(|row| &row.waiting);
         let times = self.sessions.times();
         if has_leases && (!is_own || waiting.any(|id| hand_over::has_leases(ledger, *id))) {
-            // Wait for the duration of a long lease, because the ledger that recorded such a lease
-            // may have been lost.
+            // The node may hold a long lease, and the record of it may have been lost with the old
+            // ledger. So wait as long as a long lease lasts.
             times.with_long_lease().life_ms().max(NODE_GONE_ALONE_MS)
         } else if !is_own || self.facts.nodes_missing_ms() < NODE_GONE_ALONE_MS {
             NODE_GONE_ALONE_MS
         } else if has_leases {
-            // Wait for a session's lifetime, because a missing Node does not show when the old
-            // servers last renewed its lease. If the lifetime exceeds this limit, `never_to_report`
-            // waits for the remainder.
+            // Wait for a whole session lifetime. The missing Node does not tell us when the old
+            // servers last renewed the node's lease. If the lifetime is longer than the limit used
+            // here, `never_to_report` waits for the remainder.
             times.ttl_ms.clamp(REPORTED_WITHIN_MS, NODE_GONE_ALONE_MS)
         } else {
             REPORTED_WITHIN_MS
         }
     }
 
-    /// Returns the nodes whose reports a recovery is waiting for, although they were deleted from
-    /// Kubernetes. If such a node's agent is still running, it reports and so keeps its pods.
+    /// Returns the nodes that a recovery is still waiting for, although they were deleted from
+    /// Kubernetes. If the agent of such a node is still running, it will report in time, and the
+    /// node keeps its pods.
     fn never_to_report(&self, ledger: &Ledger) -> Vec<Arc<Node>> {
         let judge = Judge::new(ledger, &self.facts, &self.sessions);
         // Wait until any lease that the old cluster granted will have expired.
@@ -236,9 +241,11 @@ impl Evidence {
             .collect()
     }
 
-    /// Returns true if other nodes should stop sending pod traffic to this node: its Node is
-    /// deleted, and its agent has missed three renewals. This is sooner than a session expires,
-    /// which is safe because it frees no address, and the next renewal undoes it.
+    /// Returns true if the other nodes should stop sending pod traffic to this node. That is the
+    /// case once its Node is deleted and its agent has missed three renewals.
+    ///
+    /// This happens before the agent's session expires. Acting so early is safe, because no address
+    /// is freed, and the agent's next renewal undoes the change.
     fn has_stale_endpoint(&self, ledger: &Ledger, node: &Node) -> bool {
         let judge = Judge::new(ledger, &self.facts, &self.sessions);
         let is_overdue = |session: &Arc<Session>| {
@@ -254,11 +261,11 @@ impl Evidence {
     }
 
     /// Returns true if the node is gone and needs cleaning up. It must be deleted from Kubernetes,
-    /// and its agent and runtime must be quiet. It must also have registered itself, or have warm
-    /// (pre-allocated) addresses.
+    /// and both its agent and its container runtime must be silent. There must also be something to
+    /// clean up: the node registered itself, or has warm (pre-allocated) addresses.
     ///
-    /// The warm addresses of a node in a pool do not count. They are on its ENIs, which are only
-    /// removed together with the node.
+    /// Warm addresses do not count if the node is in a pool. They are then on its ENIs, which are
+    /// only removed together with the node.
     fn is_deserted(&self, ledger: &Ledger, node: &Node) -> bool {
         let judge = Judge::new(ledger, &self.facts, &self.sessions);
         let waits = |(_, state): (IpAddr, AddressState)| {

@@ -1,22 +1,24 @@
-//! Adds the owners to allocations that were made before the operator reported their pods. That
-//! happens if the ADD was faster than the operator, during an outage, or in a recovery.
+//! Records a pod's owners in its allocation, if the allocation was made before the operator
+//! reported the pod. That happens when the ADD is faster than the operator, during an outage, or in
+//! a recovery.
 
 use berth_domain::command::NoteOwners;
 use berth_domain::row::Allocation;
 use berthd_facts::Facts;
 use berthd_replica::history::holdings::is_misleading;
 
-/// The maximum number of owner updates that one scan proposes. The limit keeps updates for all pods
-/// of an upgraded cluster from delaying ADDs.
+/// The maximum number of owner updates that one scan proposes. After an upgrade, every pod may need
+/// such an update, and without a limit these would delay ADDs.
 pub(super) const NOTES_PER_LOOK: usize = 128;
 
-/// Returns the command that records a pod's owners in its allocation, if that is needed. Each
-/// command costs a log entry, so a pod with a dynamic address is skipped if its owners can be
-/// inferred from its name.
+/// Returns the command that records a pod's owners in its allocation, or `None` if that is not
+/// needed. Each command costs a log entry. So a pod with a dynamic address is skipped if its owners
+/// can be inferred from its name.
 pub(super) fn late_note(row: &Allocation, facts: &Facts) -> Option<NoteOwners> {
-    // Recheck recorded owners only for Jobs and static addresses. A Job's CronJob may be reported
-    // after its pod, and an earlier release may have recorded a static pod's owner without its API
-    // group.
+    // If owners are already recorded, check them again in only two cases:
+    // - The pod belongs to a Job. The Job's CronJob may be reported after the pod.
+    // - The pod has a static address. An earlier release may have recorded its owner without the
+    //   API group.
     if row.claim.is_none()
         && row
             .owners

@@ -1,6 +1,6 @@
-//! Stores ("parks") idle static addresses on detached ENIs, so that no other cloud resource can
-//! take them. This module decides when a claim is due for that, and proposes the jobs that
-//! [`detached`] plans.
+//! Protects static addresses that no pod is using, by storing ("parking") them on detached ENIs.
+//! Otherwise another cloud resource could take them. This module decides when to park each claim's
+//! address, and proposes the jobs that [`detached`] plans.
 
 use super::Router;
 use crate::eni_manager::supply::detached::{self, Demand};
@@ -15,11 +15,12 @@ use berthd_replica::journal::Committed;
 use berthd_replica::planted::{self, Planted};
 use std::collections::BTreeMap;
 
-/// How long a claim's address stays on no ENI before it is put on a detached one. A pod that is
-/// changing nodes, or was created together with its claim, arrives within this time. It is also the
-/// pause between two attempts.
+/// How long a claim's address may be on no ENI before it is put on a detached one. The delay avoids
+/// needless work if a pod is about to use the address. A pod that is changing nodes, or was created
+/// together with its claim, arrives within this time. This is also the pause between two attempts.
 const PARK_AFTER_MS: u64 = 5_000;
-/// How long addresses that an administrator wants freed are kept off the ENIs, so that the rejected
+/// An administrator's command may be rejected because addresses that it needs are on ENIs. Berth
+/// then removes those addresses from the ENIs, and keeps them off for this long, so that the
 /// command can be repeated.
 const WANTED_MS: u64 = 1_800_000;
 
@@ -28,14 +29,15 @@ pub(super) struct Parking {
     /// Maps each claim whose address is on no ENI to the monotonic time at which the address should
     /// be put on a detached one.
     due_ms: BTreeMap<ClaimId, u64>,
-    /// The number of plans being computed, plus their proposals without a result. No new plan
-    /// starts until this is 0, because it must see the earlier jobs.
+    /// The number of plans that are being computed, plus the number of their proposals that have no
+    /// result yet. No new plan starts until this is 0, because a plan must take the earlier jobs
+    /// into account.
     under_way: usize,
 }
 
-/// Frees these address ranges for an administrator's command. Nodes release their warm
-/// (pre-allocated) addresses in them, and detached ENIs whose spare primary address is in them are
-/// replaced.
+/// Frees these address ranges, because an administrator's command needs them. Nodes release their
+/// warm (pre-allocated) addresses in the ranges. A detached ENI is replaced if its primary address
+/// is in the ranges and belongs to no claim.
 #[derive(Debug)]
 pub struct VacateAddresses(pub Vec<AddressRange>);
 
@@ -79,17 +81,18 @@ impl Router {
         };
         for claim in view.exposed() {
             let next_ms = now_ms + PARK_AFTER_MS;
-            // Skip the delay while addresses are being freed for an administrator. A claim that is
-            // only moving between detached ENIs has no pod to wait for.
+            // Skip the delay while addresses are being freed for an administrator. The delay gives
+            // a pod time to arrive, but here the claim is only moving from one detached ENI to
+            // another.
             let first_ms = if is_vacating { now_ms } else { next_ms };
             let mut due_ms = before.get(&claim.id).copied().unwrap_or(first_ms);
             let is_awaited = leading.term.watchers.borrow().contains_key(&claim.name);
             let pair = Scope::Pair(NO_NODE, claim.vswitch);
             let rests = leading.term.troubles.borrow().rests(pair, now_ms).is_some();
             if now_ms >= due_ms && is_awaited {
-                // An ADD is waiting for this claim, and would take the address off a detached ENI
-                // again at once. Wake the ADD instead. If it is still waiting, it watches the claim
-                // again.
+                // An ADD is waiting for this claim, so parking the address would be pointless: the
+                // ADD would move it again at once. Wake the ADD instead. If the ADD still has to
+                // wait, it watches the claim again.
                 leading.wake_watchers(&claim.name);
                 due_ms = next_ms;
             } else if now_ms >= due_ms && !(rests && claim.lost.is_some()) {

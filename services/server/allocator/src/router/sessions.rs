@@ -28,8 +28,9 @@ const SPOKE_WITHIN_MS: u64 = 20_000;
 // === impl Router ===
 
 impl Router {
-    /// Expires sessions, releases missing sandboxes, and advances fences and waiting claims. Called
-    /// every second.
+    /// Does the periodic work for unresponsive nodes, and is called every second. It expires
+    /// sessions and releases the addresses of missing sandboxes. It also continues to cut off old
+    /// pods, and to hand their static addresses to waiting pods.
     pub(super) fn watch_nodes(&mut self) {
         if let Some(leading) = self.leading() {
             leading.end_silent_sessions();
@@ -84,7 +85,8 @@ impl TermActors {
     }
 
     /// Releases the addresses of sandboxes that their agents have reported as missing for long
-    /// enough. For a dynamic address, the pod must have been gone from Kubernetes for as long.
+    /// enough. A dynamic address is released only if its pod has also been gone from Kubernetes for
+    /// that long.
     fn release_gone(&self) {
         for gone in self.term.sessions.take_gone() {
             let reason = match gone.without_pod {
@@ -101,9 +103,11 @@ impl TermActors {
         }
     }
 
-    /// Removes these nodes' IP addresses from their endpoints, so that other nodes treat those
-    /// addresses as ordinary hosts. The nodes' networks are kept, because other hosts still use
-    /// them. So are their MAC addresses, which switches may still have cached.
+    /// Removes the IP addresses of these deleted nodes from their endpoint records, so that other
+    /// nodes treat those addresses as ordinary hosts.
+    ///
+    /// The rest of each record is kept. Other hosts still use the node's networks, and switches may
+    /// still have its MAC addresses cached.
     pub(super) fn withdraw_endpoints(&self, nodes: &[Arc<Node>]) {
         for node in nodes {
             let networks = node.endpoint.iter().flat_map(|own| &own.networks);
@@ -127,16 +131,17 @@ impl TermActors {
         }
     }
 
-    /// Removes nodes whose machines are gone, which also frees the addresses lent to their agents.
-    /// A node that an administrator registered is then registered again. Both commands are proposed
-    /// together, so they end up in one raft entry.
+    /// Removes nodes whose machines are gone, which also frees the addresses that were lent to
+    /// their agents. If an administrator had registered the node, it is registered again right
+    /// away. Both commands are proposed together, so that they end up in one raft entry.
     pub(super) fn clear_deserted(&self, nodes: &[NodeId]) {
         for id in nodes {
             let Some(node) = self.deserted(*id) else {
                 continue;
             };
-            // During a recovery, only confirm that a manually registered node is gone. If it were
-            // registered again, the recovery would wait for its report once more.
+            // During a recovery, do not remove a manually registered node, but only confirm that it
+            // runs no pods. If it were removed and registered again, the recovery would wait for
+            // its report once more.
             if !node.joined && self.term.view.borrow().recovering().is_some() {
                 self.confirm_deleted(&node);
                 continue;
@@ -151,8 +156,8 @@ impl TermActors {
                 }
             };
             tracing::info!(node = %name, stays = !node.joined, "the node's machine is gone; releasing its warm addresses");
-            // Keep the certificate of a node that stays registered valid, because it may have been
-            // issued manually.
+            // If the node stays registered, keep its certificate valid, because someone may have
+            // issued that certificate manually.
             let keeps_certificate = !node.joined && self.term.view.borrow().version() >= OVERLAY;
             let spare = keeps_certificate.then_some(SetNodeCertificate {
                 node: node.id,
@@ -166,9 +171,9 @@ impl TermActors {
         }
     }
 
-    /// Returns the node if it is still gone, or `None` if it has an open session or has called
-    /// since the scan. Any later request of the node is ordered after the commands that are
-    /// proposed now.
+    /// Checks that a node is still gone. Returns `None` if it has an open session, or has made a
+    /// call since the scan. A request that the node sends after this check is applied after the
+    /// commands that the caller now proposes.
     fn deserted(&self, id: NodeId) -> Option<Arc<Node>> {
         let view = self.term.view.borrow();
         let session = view.session(id);
@@ -200,8 +205,8 @@ impl TermActors {
         });
     }
 
-    /// Wakes the ADDs that are waiting for a static address held on this session's node. The
-    /// session has expired, which may allow the address to move.
+    /// Called when a node's session has expired. Wakes the ADDs that are waiting for a static
+    /// address which a pod on that node holds, because the address may now be able to move.
     pub(super) fn wake_heirs(&self, session: SessionEpoch) {
         let names: Vec<ClaimName> = {
             let view = self.term.view.borrow();
@@ -273,9 +278,11 @@ fn release_of(gone: &Gone) -> Release {
         proof: Proof::Absent {
             session: gone.session,
         },
-        // Set `pod_gone` only for a dynamic address, which the ledger frees only with this second
-        // piece of evidence. The `claims` module decides whether a claim ends, because its pod may
-        // have merely terminated, or been replaced by one with the same name.
+        // Set `pod_gone` only for a dynamic address. The ledger frees such an address only if the
+        // pod is gone too, and not just its sandbox.
+        //
+        // For a static address, the `claims` module decides whether the claim ends. The pod may
+        // merely have terminated, or been replaced by a pod with the same name.
         pod_gone: row.claim.is_none() && gone.without_pod.is_some(),
     }
 }

@@ -20,12 +20,14 @@ pub struct TermSnapshot {
     pub wall_ms: u64,
     /// The ledger time at which the next ledger entry expires, if any.
     pub next_due_ms: Option<u64>,
-    /// The Kubernetes clusters whose last allocation was based on the operator's reports. The new
-    /// leader waits for their reports before it decides without them.
+    /// The Kubernetes clusters whose most recent allocation relied on a report from the operator.
+    /// For these clusters, the new leader first waits for the operator's reports, before it falls
+    /// back to deciding without them.
     pub with_facts: BTreeSet<ClusterName>,
 }
 
-/// The attachment of a DEL whose node is unknown, and that must be searched for in the ledger.
+/// A search of the ledger for the pod interface that a DEL refers to. It is needed when the DEL's
+/// node is unknown.
 #[derive(Clone, Debug)]
 pub struct Sought {
     named: Named,
@@ -61,8 +63,9 @@ impl Sought {
         }
     }
 
-    /// Returns the node that has the attachment's allocation. Boot IDs are unique, so a node with
-    /// an allocation from the caller's boot is the caller's node, whatever its name.
+    /// Returns the node that has the allocation. If there is no exact match, the search uses the
+    /// caller's boot ID. Boot IDs are unique, so a node with an allocation from that boot must be
+    /// the caller's node, regardless of its name.
     pub fn node(&self, ledger: &Ledger) -> Option<NodeId> {
         let exact = self.named.key().and_then(|key| ledger.allocation(&key));
         if exact.is_some() || self.boot.is_none() {

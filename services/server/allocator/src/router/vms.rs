@@ -13,9 +13,11 @@ use berthd_replica::planted::{self, Planted};
 // === impl TermActors ===
 
 impl TermActors {
-    /// Switches a claim to its standby sandbox once the virtual machine has migrated there. This is
-    /// called when an instance changes, and also every second, so that a failed proposal is
-    /// repeated even by a new leader.
+    /// During a live migration, a claim has an active sandbox and a standby sandbox. This switches
+    /// each such claim to its standby once the virtual machine runs there.
+    ///
+    /// It is called when a VirtualMachineInstance changes, and also every second. A failed proposal
+    /// is therefore repeated, even by a new leader.
     pub(super) fn follow_guests(&self) {
         let view = self.term.view.borrow();
         let moved = view
@@ -53,8 +55,9 @@ pub(super) fn unheeded() -> Reply<Committed> {
     Reply::call(|_: Result<Committed, Unanswered>| {})
 }
 
-/// Returns the command that switches the claim to its standby sandbox, if the instance's migration
-/// state shows that the virtual machine runs there.
+/// Returns the command that switches a claim to its standby sandbox, which is the second pod of a
+/// live migration. Returns `None` unless the VirtualMachineInstance's migration state shows that
+/// the machine runs in that pod.
 fn moved(
     claim: &Claim,
     view: &LedgerView,
