@@ -1,10 +1,14 @@
 //! Preserves the source address of Service connections for pods whose packets normally bypass the
 //! node.
 //!
-//! The node translates the Service's address, but only the pod's own ENI may send packets with the
-//! pod's address. If the node masqueraded them, the backend's NetworkPolicies and security groups
-//! could not identify the client. So these connections take a *detour*: the node sends the
-//! translated packet back to the pod, and the pod masquerades it and sends it out through its ENI.
+//! Such a pod sends its Service connections to the node, which translates the Service's address.
+//! But the node cannot simply forward the result, because only the pod's own ENI may send packets
+//! with the pod's address. If the node masqueraded them instead, the backend's NetworkPolicies and
+//! security groups could not identify the client.
+//!
+//! So these connections take a *detour*. The node sends the translated packet back to the pod. The
+//! pod then masquerades it, and sends it out through its ENI. In this diagram, P is the pod's
+//! address:
 //!
 //! ```text
 //! pod ─ P→Service ─► node ─ node→backend ─► pod ─ P→backend ─► ENI
@@ -21,21 +25,25 @@ use crate::model::attachment::SIDE_LINK;
 use crate::pods::netfilter::{DNAT, LOCAL, NEW, REPLY, SIDE_LINKS, SNAT};
 use crate::{Error, Request};
 
-/// The conntrack mark bit of a connection that is routed back through its pod and out of the pod's
-/// ENI. The value must never change, because open connections keep their mark across an upgrade.
+/// The conntrack mark bit for a Service connection that the node routes back into its pod, so that
+/// it leaves through the pod's ENI. The value must never change, because open connections keep
+/// their mark across an upgrade.
 const DETOUR: u32 = 0x40;
-/// The priority of the chain that selects connections to route back through their pod. It runs
-/// after DNAT, and after the chain that marks translated packets for the node's own ENI.
+/// The priority of the chain that selects which connections the node routes back into their pod.
+/// The chain runs after DNAT. It also runs after the chain that marks translated packets to leave
+/// through the node's own ENI.
 const PRIORITY: i32 = -85;
-/// Masquerades a connection to a source port below 30000. By default, Linux uses none of these
-/// ports for clients, and Kubernetes uses none for NodePorts.
+/// Masquerades a connection, and gives it a source port below 30000. By default, these ports are
+/// used neither by Linux for client sockets nor by Kubernetes for NodePorts.
 const UNDER_EPHEMERAL_PORTS: Step = Step::MasqueradePorts(1_024, 29_999);
 /// The name of the chain that handles Service connections to a local pod that has its own security
 /// groups.
 const NEIGHBOURS: &str = "services_neighbours";
 
-/// Matches a backend's reply on a Service connection that was routed back through its pod, as the
-/// pod passes that reply on to the node.
+/// Matches replies from a Service backend that a pod passes on to the node.
+///
+/// This happens if the node routed the request back into the pod, to be sent through the pod's ENI.
+/// The reply then takes the same path in reverse.
 pub fn is_answer() -> Vec<Step> {
     vec![
         Field::InputName.is_named(SIDE_LINKS),
@@ -44,9 +52,10 @@ pub fn is_answer() -> Vec<Step> {
     ]
 }
 
-/// Builds the chains for the node's policy table that route Service connections back through their
-/// pod, so that NetworkPolicies see the pod's address. `side_links` names the pods' veths to the
-/// node, and `pods` lists their addresses.
+/// Builds the chains that route Service connections back through their pod, so that the backend's
+/// NetworkPolicies see the pod's address. The chains belong in the node's policy table.
+///
+/// `side_links` names the pods' veths to the node, and `pods` lists the pods' addresses.
 pub fn for_policies(side_links: &[String], pods: &[IpAddr]) -> [Chain; 2] {
     let leaves_node = |link: &String| {
         vec![
@@ -59,17 +68,20 @@ pub fn for_policies(side_links: &[String], pods: &[IpAddr]) -> [Chain; 2] {
     let mut by_ipvs = vec![stays];
     by_ipvs.extend(pods.iter().copied().map(begin));
     let mut by_nat = Vec::from_iter(side_links.iter().map(|link| if_new(leaves_node(link))));
-    // A reply carries the backend's address as its source, so the usual source check cannot apply.
-    // At least require that it is addressed to the pod that passed it in. The route lookup uses the
-    // packet's mark, which skips the routing rule of a backend on a shared ENI.
+    // A reply has the backend's address as its source, so the usual anti-spoofing check cannot
+    // apply. Instead, require that the reply is addressed to the same pod that passed it to the
+    // node. The route lookup uses the packet's mark, so that it skips the routing rule of a backend
+    // on a shared ENI.
     let is_for_another = vec![Field::HasMarkedPathBack.is(&[0; 4]), Step::Drop];
     by_nat.push([is_answer(), is_for_another].concat().into());
     [on_node(PRIORITY, by_nat), behind_ipvs(by_ipvs)]
 }
 
-/// Builds the chains for the table `inet berth` that route Service connections back through their
-/// pod, so that security groups apply to them. Returns no chains unless a pod with a direct
-/// interface to the VPC has its own security groups.
+/// Builds the chains that route Service connections back through their pod, so that security groups
+/// apply to them. The chains belong in the table `inet berth`.
+///
+/// They are needed only if some pod has both a direct interface to the VPC and its own security
+/// groups. Otherwise the result is empty.
 pub fn for_groups(requests: &[&Request]) -> Vec<Chain> {
     let mut by_nat = Vec::new();
     let mut by_ipvs = Vec::new();
@@ -95,18 +107,18 @@ pub fn for_groups(requests: &[&Request]) -> Vec<Chain> {
         .iter()
         .filter(|one| one.can_detour && one.side_link().is_some());
     let neighbours = neighbours.flat_map(|one| one.ips()).map(begin);
-    // Give the connection a different source port. A connection to a pod on a shared ENI passes
-    // through the node a second time. With the original port, IPVS would mistake the reply for one
-    // that it must translate back.
+    // Give the connection a different source port. If the backend is a local pod on a shared ENI,
+    // the connection passes through the node a second time. With the original port, IPVS would
+    // recognise the reply on that pass, and wrongly translate it back.
     let other_port = Rule::from([
         Field::ConnectionMark.has_any(DETOUR),
         Field::OutputName.is_named(SIDE_LINKS),
         UNDER_EPHEMERAL_PORTS,
     ]);
     vec![
-        // Run after the NetworkPolicy chain for such connections, because the mark set here would
-        // change that chain's route lookup. Routing rule 510 keeps these pods from passing replies
-        // to other pods.
+        // Run after the corresponding chain in the NetworkPolicy table, because the mark that is
+        // set here would change that chain's route lookup. These pods cannot pass replies to other
+        // pods, because routing rule 510 sends the replies back to the same pod.
         on_node(PRIORITY + 1, by_nat),
         behind_ipvs(by_ipvs),
         Chain::regular(NEIGHBOURS, neighbours.collect()),
@@ -125,8 +137,8 @@ fn if_new(steps: Vec<Step>) -> Rule {
     [is_new_call, steps].concat().into()
 }
 
-/// Builds the prerouting chain that marks packets to be routed back through their pod. The rules in
-/// `begins` select which of the pods' translated connections this applies to.
+/// Builds the prerouting chain that marks packets so that the node routes them back into their pod.
+/// The rules in `begins` select the Service connections that get this treatment.
 fn on_node(priority: i32, begins: Vec<Rule>) -> Chain {
     let is_other = !Field::InputName.is_named(SIDE_LINKS);
     // Test for SNAT as well as DNAT. IPVS does not set the DNAT status, so its connections can be
@@ -139,9 +151,11 @@ fn on_node(priority: i32, begins: Vec<Rule>) -> Chain {
     Chain::filter("services", Hook::Prerouting, priority, rules)
 }
 
-/// Builds the output chain for new connections that IPVS has translated. The rules in `begins`
-/// select those to route back through their pod. The NAT hook runs right after this chain, and
-/// routes the marked packets again.
+/// Builds the output chain that handles new connections that IPVS has translated. The rules in
+/// `begins` mark the connections that must be routed back into their pod.
+///
+/// The packets have already been routed at this point. But the NAT hook runs right after this
+/// chain, and routes marked packets again.
 fn behind_ipvs(begins: Vec<Rule>) -> Chain {
     let is_open = !Field::ConnectionState.has_any(NEW);
     let mut rules = vec![Rule::from([is_open, Step::Accept])];
@@ -160,9 +174,11 @@ fn begin(pod: IpAddr) -> Rule {
     ])
 }
 
-/// Builds the chains with which a pod forwards and masquerades the Service connections that the
-/// node sends back to it. If `is_confined` is true, the pod may forward nothing else. Other pods
-/// may legitimately act as routers.
+/// Builds the nftables chains inside a pod that forward and masquerade the Service connections that
+/// the node sends back to it.
+///
+/// If `is_confined` is true, the pod may forward nothing else. Pass false for a pod that may
+/// legitimately act as a router.
 pub fn in_pod(is_confined: bool) -> Vec<Chain> {
     let from_node = || Field::InputName.is_named(SIDE_LINK);
     let forward = vec![

@@ -1,9 +1,9 @@
-//! Builds the source NAT for egress claims. Outgoing connections of selected pods are translated to
-//! the claim's address, and those that would leave with any other source are dropped. This module
-//! does no I/O.
+//! Builds the source NAT for egress claims, which give selected pods a fixed source address. The
+//! outgoing connections of those pods are translated to the claim's address. Any that would leave
+//! with another source are dropped. This module does no I/O.
 //!
-//! The chains are part of the table `inet berth`, so that a repair can never restore ordinary
-//! masquerading without them.
+//! The chains are in the same table (`inet berth`) as ordinary masquerading. So a repair can never
+//! restore masquerading without also restoring these chains.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -20,17 +20,18 @@ use crate::{DEVICE, EgressIp, PodRanges, Request};
 /// egress claim's address as their source.
 pub const GUARD_CHAIN: &str = "egress_guard";
 /// The priority of the NAT chain for egress claims. The first NAT chain that translates a
-/// connection wins, so this one must run before the chain that preserves the addresses of pods in
-/// announced subnets.
+/// connection wins. So this chain must run before Berth's chain that preserves the pods' own source
+/// addresses.
 const NAT_PRIORITY: i32 = KEEP_SOURCE_PRIORITY - 1;
-/// The priority of the guard chain. It runs after all NAT, and before the connection is counted in
-/// the flow records.
+/// The priority of the chain that drops packets with the wrong source address (`GUARD_CHAIN`). It
+/// runs after all NAT, and before the connection is counted in the flow records.
 const GUARD_PRIORITY: i32 = 200;
 /// The IP protocol numbers of ICMP and ICMPv6.
 pub const ICMP: [u8; 2] = [1, 58];
 
-/// The egress claims with their selected local pods, and the destinations that are inside the
-/// cluster and therefore not translated.
+/// The input for the source NAT of egress claims. It holds the claims with their selected local
+/// pods. It also holds the destinations inside the cluster, because connections to those are not
+/// translated.
 #[derive(Clone, Debug, Default)]
 pub struct EgressNat {
     claims: Vec<EgressIp>,
@@ -93,9 +94,9 @@ fn link_local(is_ipv6: bool) -> IpNet {
 }
 
 impl EgressNat {
-    /// Collects the claims' selected pods. An address that now belongs to a different sandbox is
-    /// left out, so that a new pod does not inherit the claim of the previous pod with that
-    /// address.
+    /// Prepares the NAT for `claims`. A selected address is left out if it now belongs to a
+    /// different sandbox. That keeps a new pod from inheriting the claim of the previous pod with
+    /// that address.
     pub(crate) fn new(
         claims: &[EgressIp],
         requests: &[&Request],
@@ -156,9 +157,9 @@ impl EgressNat {
                 table.chains.push(translation(claim, &name, is_ipv6));
                 if let Some(address) = claim.address(is_ipv6).map(IpNet::from) {
                     checks.push(selection.rule(original, &[Step::source(address), Step::Accept]));
-                    // Drop any other packet that was translated to the claim's address. Packets
-                    // that had this source from the start are allowed, because only the node's own
-                    // probes do.
+                    // Drop any other packet that NAT has given the claim's address. A packet that
+                    // had this source from the start is allowed, because only the node's own probes
+                    // are sent that way.
                     let is_translated = [
                         Step::family(is_ipv6),
                         Step::source(address),
@@ -195,7 +196,10 @@ impl EgressNat {
     }
 
     /// Builds rules that end the chain for every packet except those from a local pod to an outside
-    /// host. Packets without an input interface are kept, because IPVS removes that information.
+    /// host.
+    ///
+    /// A packet without an input interface continues through the chain too. It may come from a pod,
+    /// because IPVS removes that information.
     fn skip_others(&self, table: &mut Table) -> Vec<Rule> {
         let mut rules = vec![
             Rule::from([Field::OutputName.is_named(DEVICE), Step::Accept]),
@@ -231,8 +235,10 @@ impl EgressNat {
     }
 }
 
-/// Builds the chain that translates connections to the claim's address and this node's block of
-/// ports. It translates only TCP, UDP and ICMP, and drops the rest. Other protocols have no port or
+/// Builds the chain that translates a connection's source to the claim's address, with a port from
+/// this node's block.
+///
+/// Only TCP, UDP and ICMP are translated, and other protocols are dropped. Those have no port or
 /// identifier by which their replies could be routed to this node.
 fn translation(claim: &EgressIp, name: &str, is_ipv6: bool) -> Chain {
     let mut rules = Vec::new();

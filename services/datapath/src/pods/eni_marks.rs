@@ -1,10 +1,10 @@
 //! Marks the packets of pods on shared ENIs, so that one routing rule per ENI is enough to route
 //! them. This module does no I/O.
 //!
-//! The kernel evaluates routing rules one by one, so using each pod's own rule would make a full
-//! node slow. The per-pod rules still exist, after the per-ENI rules. They route any packet without
-//! an ENI mark: packets that another program has marked, and all packets after nftables has been
-//! flushed.
+//! The kernel evaluates routing rules one by one, so relying on one rule per pod would make a full
+//! node slow. The per-pod rules still exist as a fallback, after the per-ENI rules. They route
+//! packets that lack an ENI mark, either because another program has marked them or because
+//! nftables has been flushed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,9 +21,11 @@ const INDEX_SHIFT: u32 = 20;
 /// The value of the lower bits in every ENI mark, which identifies the mark as Berth's.
 const TAG: u32 = 0x1000;
 
-/// Returns the packet mark for the ENI with this interface index. It is computed from the index, so
-/// it does not have to be stored. It never equals `TAG` alone, because another program may use that
-/// value.
+/// Returns the packet mark for the ENI with this interface index. The mark is computed from the
+/// index, so it does not have to be stored.
+///
+/// The mark always has some bits set in addition to `TAG`, because another program may use the
+/// plain value of `TAG`.
 pub fn mark(eni: u32) -> u32 {
     (eni.saturating_sub(1) % (u32::MAX >> INDEX_SHIFT) + 1) << INDEX_SHIFT | TAG
 }

@@ -21,9 +21,12 @@ impl Attachment {
             .filter(|found| found.inode == self.netns_inode)
     }
 
-    /// Finds the pod's network namespace if it has lost its path but a process keeps it alive. It
-    /// would still hold an interface with the pod's address. Matching by inode is safe while the
-    /// pod's veth exists, because the inode cannot have been reused.
+    /// Finds the pod's network namespace if its path is gone but a process still keeps it alive.
+    /// Such a namespace must be cleaned up, because it still has an interface with the pod's
+    /// address.
+    ///
+    /// The namespace is identified by its inode number. That is safe as long as the pod's veth
+    /// exists, because the namespace then exists too, and its number cannot have been reused.
     fn leaked_namespace(&self, node: &mut Kernel) -> Option<Namespace> {
         self.request.mode.direct()?;
         node.link(&self.request.veth()?.node_name).ok()??;
@@ -88,8 +91,8 @@ pub fn configure(pod: &mut Kernel, attachment: &Attachment) -> Result<(), Error>
     name_interface(pod, attachment)?;
     let items = wanted(pod, attachment)?;
     items.iter().try_for_each(|item| pod.add(item))?;
-    // Do not wait for the veth to be reported as up. The end that comes up second can send
-    // immediately, although older kernels may report that only a second later.
+    // Do not wait for the kernel to report the veth as up. The pod's end is brought up second, so
+    // it can send immediately. Older kernels may take a second to report that.
     let has_only_veth = attachment.request.mode.direct().is_none();
     let may_be_late = |item: &&Item| !(has_only_veth && matches!(item, Item::Up { .. }));
     pod.wait_until_active(items.iter().filter(may_be_late));
@@ -112,8 +115,10 @@ pub fn wanted(pod: &mut Kernel, attachment: &Attachment) -> Result<Items, Error>
     Ok(plan::in_pod(attachment, &own, veth.as_ref()))
 }
 
-/// Returns what is missing from the pod's network setup, for CNI CHECK. It tolerates routes that a
-/// later plugin has moved to another table, and a default route that such a plugin has replaced.
+/// Returns what is missing from the pod's network setup, for CNI CHECK.
+///
+/// CNI plugins that run after Berth may move its routes to another table, or replace the default
+/// route. Neither counts as missing.
 pub fn lacking(pod: &mut Kernel, attachment: &Attachment) -> Result<Vec<Item>, Error> {
     let (present, has_default) = (pod.items()?, pod.has_default_routes());
     let destination = |item: &Item| match *item {

@@ -46,8 +46,9 @@ impl Masquerading {
                 .filter(|own| applies(request, own, outside))
             {
                 let subnet = own.address.trunc();
-                // If masquerading is enabled only by `ipMasq`, exempt a routed pod's whole subnet.
-                // The other hosts in that subnet reach the pod directly through proxy ARP.
+                // If the subnet has no settings, masquerading comes only from `ipMasq` in the CNI
+                // configuration. In that case, do not masquerade a routed pod's traffic to other
+                // hosts in its own subnet. Those hosts reach the pod directly through proxy ARP.
                 let is_spared = request.mode == Mode::Routed && peers.is_shared(subnet.addr());
                 subnets
                     .entry(subnet)

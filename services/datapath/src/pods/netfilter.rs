@@ -1,5 +1,6 @@
-//! Builds the nftables table `inet berth`. It handles masquerading and host ports, and marks
-//! translated connections so that they take a path that works. This module does no I/O.
+//! Builds the nftables table `inet berth`, which implements masquerading and host ports. It also
+//! marks packets that NAT gives the node's address, so that they leave through the node's own
+//! interface. This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -19,9 +20,11 @@ pub const HOST_PORTS: &str = "host_ports";
 pub const POD_LINKS: &str = "berth*";
 pub const SIDE_LINKS: &str = "bside*";
 pub const TERWAY_LINKS: &str = "cali*";
-/// The priority of the NAT chains that preserve a pod's source address. The first NAT chain that
-/// translates a connection wins, so they run very early. The only lower priority that the kernel
-/// allows is -199, which is left for the administrator's own exceptions.
+/// The priority of the NAT chains that preserve a pod's source address. They run very early,
+/// because the first NAT chain that translates a connection wins.
+///
+/// The kernel allows only one lower priority, -199. Berth leaves it free, so that an administrator
+/// can add exceptions.
 pub const KEEP_SOURCE_PRIORITY: i32 = -198;
 /// The conntrack status bits for source NAT and destination NAT.
 pub const SNAT: u32 = 0x10;
@@ -33,8 +36,8 @@ pub const NEW: u32 = 8;
 pub const UNTRACKED: u32 = 64;
 /// The conntrack direction value of a reply packet.
 pub const REPLY: u8 = 1;
-/// The mark bits that kube-proxy (0x4000) and the `portmap` plugin (0x2000) set on the first packet
-/// of a connection that they will masquerade.
+/// The mark bits with which kube-proxy (0x4000) and the `portmap` plugin (0x2000) request
+/// masquerading. They set them on the first packet of a connection.
 const TO_BE_MASQUERADED: u32 = 0x6000;
 /// The kernel's address type `RTN_LOCAL`.
 pub const LOCAL: u32 = 2;
@@ -93,8 +96,8 @@ pub fn table(
     let mut chains = vec![
         Chain::filter("raw", Hook::Prerouting, -300, raw),
         Chain::filter("by_node", Hook::Prerouting, -90, marks(requests)),
-        // Run after NAT, which routes these packets again, so that the mark does not change their
-        // route.
+        // Run after the NAT hook, which routes these packets again. If the mark were set earlier,
+        // it would change their route.
         Chain::filter("ipvs", Hook::Output, -90, ipvs),
         // Priority -99 makes host ports apply after kube-proxy's Services.
         Chain::nat("arriving", Hook::Prerouting, -99, to_ports.clone()),
@@ -108,9 +111,11 @@ pub fn table(
     Table { id, sets, chains }
 }
 
-/// Builds the chain that disables conntrack for fast-path packets that pass through the network
-/// stack. Conntrack has not seen the earlier packets of a new fast-path flow, so kube-proxy would
-/// drop them as INVALID.
+/// Builds the chain that disables conntrack for packets of fast-path flows that have to pass
+/// through the network stack.
+///
+/// Conntrack has not seen the earlier packets of a new fast-path flow. So it would classify these
+/// packets as INVALID, and kube-proxy would drop them.
 pub fn fast_flows() -> Chain {
     let rule = Rule::from([Field::Mark.has_any(FAST_MARK), Step::NoTrack]);
     Chain::filter("fast_flows", Hook::Prerouting, -300, vec![rule])
@@ -130,8 +135,9 @@ pub fn is_needed_by(request: &Request) -> bool {
         .is_empty()
 }
 
-/// Prepends rules that make bridged frames skip `rules`. A firewall for the virtual machines on a
-/// bridge needs their connections to stay tracked.
+/// Puts rules in front of `rules`, so that frames that only cross a bridge skip them. `rules`
+/// disable conntrack, but a firewall for the virtual machines on a bridge needs their connections
+/// to stay tracked.
 fn if_routed(bridges: &Bridges, rules: Vec<Rule>) -> Vec<Rule> {
     if rules.is_empty() {
         return rules;
@@ -139,9 +145,11 @@ fn if_routed(bridges: &Bridges, rules: Vec<Rule>) -> Vec<Rule> {
     bridges.skip().chain(rules).collect()
 }
 
-/// Builds the rule that disables conntrack for packets that this node only forwards to other nodes'
-/// pods. A router may send all pod traffic to one node. That node never sees the replies, so
-/// kube-proxy would drop the later packets as INVALID.
+/// Builds the rule that disables conntrack for packets that this node only forwards to pods on
+/// other nodes.
+///
+/// A router may send all pod traffic to one node, and that node never sees the replies. Conntrack
+/// would therefore classify the later packets as INVALID, and kube-proxy would drop them.
 fn transit((uplink, subnet): &(String, IpNet)) -> Rule {
     Rule::from([
         Field::InputName.is_named(uplink),
@@ -152,10 +160,12 @@ fn transit((uplink, subnet): &(String, IpNet)) -> Rule {
     ])
 }
 
-/// Builds the chain that keeps forwarded packets for other nodes' pods from being dropped as
-/// INVALID, for subnets inside the node's own network. A load balancer's address in such a subnet
-/// must stay tracked. So the chain runs after conntrack, where `notrack` affects only invalid
-/// packets.
+/// Builds the chain that keeps kube-proxy from dropping packets that this node forwards to pods on
+/// other nodes. This chain is for pod subnets that lie inside the node's own network.
+///
+/// Such a subnet may also contain a load balancer's address, whose connections must stay tracked.
+/// So the chain runs after conntrack, where `notrack` affects only the packets that were classified
+/// as INVALID.
 pub fn lan_transit(subnets: &OnLink, bridges: &Bridges) -> Option<Chain> {
     let rule = |(link, subnet): &(String, IpNet)| {
         Rule::from([
@@ -170,8 +180,11 @@ pub fn lan_transit(subnets: &OnLink, bridges: &Bridges) -> Option<Chain> {
     (!rules.is_empty()).then(|| Chain::filter("lan_transit", Hook::Forward, -200, rules))
 }
 
-/// Builds the rules that mark packets that NAT will give the node's address. Only the node's own
-/// ENI may send such packets, so they must skip the pods' routing rules. The chain runs after DNAT.
+/// Builds the rules that mark the packets whose source NAT will change to the node's address. The
+/// rules run after DNAT.
+///
+/// Only the node's own ENI may send packets with that address. The mark makes them skip the pods'
+/// routing rules, which would send them through a pod's ENI.
 fn marks(requests: &[&Request]) -> Vec<Rule> {
     if !requests
         .iter()
@@ -202,8 +215,10 @@ fn marks(requests: &[&Request]) -> Vec<Rule> {
     early.chain(translated).collect()
 }
 
-/// Returns name patterns that match the main veths of these pods. Terway's pattern is included only
-/// if a pod was taken over from Terway, because Calico uses the same names.
+/// Returns name patterns that match the main veths of these pods.
+///
+/// Veths that were taken over from Terway have names starting with `cali`, like Calico's. To avoid
+/// matching Calico's veths, that pattern is included only if there is such a pod.
 pub fn veth_names<'a>(mut requests: impl Iterator<Item = &'a Request>) -> &'static [&'static str] {
     match requests.any(|one| one.adopted_veth.is_some()) {
         true => &[POD_LINKS, TERWAY_LINKS],
@@ -281,9 +296,10 @@ fn hairpins(requests: &[&Request]) -> Vec<Rule> {
     rules.collect()
 }
 
-/// Builds the rules that drop packets from pods with a loopback source or destination. A host port
-/// on 127.0.0.1 needs `route_localnet` on the pod's veth, which would otherwise let the pod reach
-/// the node's loopback addresses.
+/// Builds the rules that drop packets from pods if the source or destination is a loopback address.
+///
+/// A host port on 127.0.0.1 needs `route_localnet` on the pod's veth. Without these rules, that
+/// setting would let the pod reach the node's loopback addresses.
 fn loopback_guards() -> impl Iterator<Item = Rule> {
     [POD_LINKS, SIDE_LINKS].into_iter().flat_map(|links| {
         [Step::source, Step::destination].map(|side| {

@@ -1,10 +1,12 @@
-//! Preserves the source address between Berth's pods, and between them and the pods of another CNI
-//! plugin. This module does no I/O.
+//! Preserves the source address of traffic between pods. This covers Berth's own pods, and the pods
+//! of another CNI plugin that runs beside Berth. This module does no I/O.
 //!
-//! Each plugin masquerades traffic to ranges that it does not know, and the rules of a removed
-//! plugin stay until a reboot. NetworkPolicies would then see the client's node instead of the
-//! client. To prevent that, these chains translate the source to itself, which makes the kernel
-//! skip all later NAT chains.
+//! Each plugin masquerades traffic to ranges that it does not know. Even a removed plugin keeps
+//! doing so, because its rules stay until a reboot. NetworkPolicies would then see the client's
+//! node instead of the client.
+//!
+//! To prevent that, these chains translate the source to itself, which makes the kernel skip all
+//! later NAT chains.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,9 +21,9 @@ use crate::{PodRanges, Request};
 
 /// The names of the IPv4 and IPv6 sets that hold the node's addresses.
 const NODE: [&str; 2] = ["node4", "node6"];
-/// The names of the IPv4 and IPv6 sets that pair each local pod's veth with its address. They
-/// detect hairpin connections, because nftables cannot compare a packet's source with its
-/// destination.
+/// The names of the IPv4 and IPv6 sets that pair each local pod's veth with its address. The sets
+/// detect hairpin connections, in which a pod connects to itself. A set is needed because nftables
+/// cannot compare a packet's source with its destination.
 const HAIRPINS: [&str; 2] = ["hairpins4", "hairpins6"];
 const FROM_POD: &str = "from_pod";
 const FROM_BESIDE: &str = "from_beside";
@@ -35,8 +37,9 @@ pub struct PeerSources<'a> {
     /// The pod ranges of the other CNI plugin.
     pub beside: &'a [IpNet],
     pub local_pods: &'a [&'a Request],
-    /// True if a pod is running whose record was lost. Any connection between local pods may then
-    /// be a hairpin, which must still be masqueraded.
+    /// True if a pod is running whose record was lost. We then cannot tell whether a connection
+    /// between local pods goes from a pod back to itself. Such a hairpin connection must still be
+    /// masqueraded.
     pub has_unrecorded: bool,
     pub node_addresses: Vec<IpAddr>,
 }
@@ -68,9 +71,9 @@ impl PeerSources<'_> {
             Chain::regular(KEEP, self.keep()),
         ]);
         if !self.beside.is_empty() {
-            // Do not preserve the source of the node's own packets. The node also has addresses in
-            // the other plugin's range, but NetworkPolicies recognise it only by the addresses in
-            // its Node object.
+            // Do not preserve the source of the node's own packets. They may come from an address
+            // that the node has in the other plugin's range. But NetworkPolicies recognise a node
+            // only by the addresses in its Node object.
             let is_node = Field::SourceType.is(&LOCAL.to_ne_bytes());
             let mut rules = vec![Rule::from([is_node, Step::Accept])];
             rules.extend(self.if_pod(destination, KEEP));
@@ -111,8 +114,8 @@ impl PeerSources<'_> {
         // has already removed that mark wherever masquerading is not needed.
         let is_marked = Field::Mark.has_any(KUBE_PROXY_MARK);
         let mut rules = vec![Rule::from([is_marked, Step::Accept])];
-        // Let hairpin connections be masqueraded too. Those through host ports and IPVS have no
-        // mark, so look them up in a set.
+        // Let hairpin connections (from a pod to itself) be masqueraded too. They have no mark if
+        // they go through a host port or IPVS, so detect them with a set lookup.
         rules.extend(self.families().map(|is_ipv6| {
             let key = vec![Field::OutputName, Field::Source { is_ipv6 }];
             let is_hairpin = Step::lookup(key, HAIRPINS[usize::from(is_ipv6)]);
@@ -122,16 +125,19 @@ impl PeerSources<'_> {
         if self.has_unrecorded {
             rules.push([&ends[..], &[Step::Accept]].concat().into());
         }
-        // Preserve the source only if one end is on a Berth veth, because pods of a previous plugin
-        // may be in the same subnet.
+        // Preserve the source only if the packet enters or leaves through one of Berth's veths. The
+        // addresses alone are not enough, because a previous CNI plugin may still have pods in the
+        // same subnet.
         rules.extend(ends.map(|is_local| Rule::from([is_local, goto(KEEP)])));
         rules
     }
 
-    /// Builds the rules that preserve the source address, except for connections to the node's own
-    /// addresses. Those go to NodePorts or host ports, and their replies must return through this
-    /// node. Any other Service address is translated on the client's node, which the replies pass
-    /// through anyway.
+    /// Builds the rules that preserve the source address.
+    ///
+    /// Connections that were addressed to the node itself are left out. They go to a NodePort or a
+    /// host port, and may need masquerading so that their replies return through this node. Other
+    /// Service addresses do not need that. They are translated on the client's node, and the
+    /// replies pass through that node anyway.
     fn keep(&self) -> Vec<Rule> {
         let rule = |is_ipv6| {
             Rule::from([

@@ -12,11 +12,12 @@ use crate::kernel::{IPV6_MTU_MIN, Item, Link, MAIN, MARK, Mark, Selector, VIA_PO
 use crate::model::attachment::{Address, Attachment, GATEWAY_IPV4, Mode, Request, node_hop};
 use crate::pods::eni_marks;
 
-/// The priority of the routing rules that send marked Service traffic back to the pod whose veth it
-/// arrived on.
+/// The priority of the routing rules that match marked Service packets by the veth on which they
+/// arrive, and send them back through that same veth.
 const BACK_TO_POD: u32 = 510;
-/// Like `VIA_POD`, but for a pod with its own security groups. These rules must come before
-/// `TO_POD`.
+/// The priority of the routing rules that send a pod's marked Service connections back through that
+/// pod, if the pod has its own security groups. Unlike the rules at `VIA_POD`, these must come
+/// before `TO_POD`.
 const VIA_OWN_GROUPS: u32 = 511;
 /// The priority of the routing rule for packets to local pods on shared ENIs. Terway uses the same
 /// priority.
@@ -86,8 +87,9 @@ pub fn on_node(attachment: &Attachment, links: &NodeLinks) -> Items {
         match (attachment.request.mode, &links.uplink) {
             (Mode::Shared(_), _) => shared(&mut items, address, links),
             (Mode::Routed, Some(uplink)) => routed(&mut items, address, uplink),
-            // Also add the pod's route to the overlay's table. This saves two lookups per packet,
-            // and its lower metric overrides a route from an outdated cluster state.
+            // Also add the pod's route to the overlay's table, which saves two lookups per packet.
+            // The route has a lower metric than the overlay's routes. So it wins if an outdated
+            // cluster state still places the address on another node.
             (Mode::Overlay, _) => items.extend(
                 links
                     .veth
@@ -106,9 +108,9 @@ fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Li
         Item::Up { link },
         on_link(address.into(), link, MAIN, METRIC),
     ]);
-    // Give the veth the gateway address, so that both ends can find each other by ARP and ND.
-    // Static neighbour entries would break, because later plugins and virtual machines change the
-    // pod's MAC or move its address to another interface.
+    // Give the veth the gateway address, so that the node and the pod can find each other by ARP
+    // and ND. Static neighbour entries would not be reliable. Later CNI plugins and virtual
+    // machines may change the pod's MAC address, or move its IP address to another interface.
     let gateway = Item::Address {
         link,
         address: node_hop(address),
@@ -141,12 +143,13 @@ fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Li
     }
 }
 
-/// Returns the IPv4 gateway address as an item to remove, if this veth is only the extra link of a
-/// pod with a direct interface to the VPC. Earlier releases put the address there.
+/// Returns the IPv4 gateway address if it must not be on this veth, so that the caller can leave it
+/// out or remove it. Earlier releases put the address there.
 ///
-/// kube-proxy sets `route_localnet`, with which the node would send probes and ARP requests from
-/// that address. The pod would then reply through its ENI. So the pod gets a permanent neighbour
-/// entry for the gateway instead.
+/// This applies to the extra veth of a pod that has a direct interface to the VPC. kube-proxy sets
+/// `route_localnet`, so the node would use the gateway address as the source of its probes and ARP
+/// requests. The pod would then send its replies through its ENI, where they would not reach the
+/// node. Instead, the pod gets a permanent neighbour entry for the gateway.
 pub fn unwanted_gateway(attachment: &Attachment, veth: &Link) -> Option<Item> {
     let (link, address) = (veth.index, GATEWAY_IPV4.into());
     attachment.request.mode.direct()?;
@@ -171,9 +174,10 @@ fn via_pod(items: &mut Items, request: &Request, address: IpAddr, veth: &Link) {
         table,
     ));
     if request.can_detour {
-        // Also select the pod's table by input interface. A reply has the backend's source address,
-        // so it would match the rule above of a backend on this node. That rule by source is still
-        // needed for packets from IPVS, which have no input interface.
+        // Also select the pod's table by input interface. A reply has the backend's address as its
+        // source. If the backend is on this node too, the reply would otherwise match the backend's
+        // own source rule. The source rule above is still needed for packets from IPVS, which have
+        // no input interface.
         let selector = Selector::SideLink {
             is_ipv6: address.is_ipv6(),
             mac: request.node_mac(),
@@ -210,8 +214,9 @@ fn shared(items: &mut Items, address: &Address, links: &NodeLinks) {
             TABLES + eni.index,
         ));
         if !is_ipv6 {
-            // Make the reverse-path filter take the packet's mark into account. It looks up the
-            // route back from the pod, and without the mark it would evaluate every pod's rule.
+            // Make the reverse-path filter take the packet's mark into account. The filter looks up
+            // the route that the pod's reply would take. Without the mark, that lookup would have
+            // to evaluate every pod's rule.
             items.insert(set("ipv4/conf", &eni.name, "src_valid_mark", "1"));
         }
     }
@@ -283,8 +288,8 @@ pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items
         if ip.is_ipv6() {
             enable_ipv6(&mut items, own);
         } else {
-            // Reset `arp_ignore`. A new namespace inherits the node's value, with which the pod
-            // might not reply to the node's ARP requests.
+            // Reset `arp_ignore`. A new namespace inherits the node's value, which might keep the
+            // pod from answering the node's ARP requests.
             items.extend(["all", &own.name].map(|link| set("ipv4/conf", link, "arp_ignore", "0")));
         }
         if ip.is_ipv4() {
@@ -316,9 +321,11 @@ pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items
     items
 }
 
-/// Returns the destinations for one of the pod's routes. If another plugin owns the pod's main
-/// interface, it later adds routes to the same destination and to the subnet. In that case this
-/// returns both halves of each, which are more specific and so take precedence.
+/// Returns the destinations to install for one of the pod's routes. Normally this is just `to`.
+///
+/// If another CNI plugin owns the pod's main interface, it later adds its own routes to `to` and to
+/// the pod's subnet. Berth then splits each of these two prefixes into halves. The halves are more
+/// specific, so they take precedence over that plugin's routes.
 fn destinations(request: &Request, to: IpNet, address: &Address) -> Vec<IpNet> {
     if !request.vlan_only {
         return vec![to];
@@ -331,8 +338,9 @@ fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &L
     let (request, link, hop) = (&attachment.request, veth.index, node_hop(address));
     items.extend([
         Item::Up { link },
-        // Add a permanent neighbour entry for the gateway. The node does not reply to ARP for it on
-        // a pod's extra veth, or on any veth if `arp_ignore` is 2 for all interfaces.
+        // Add a permanent neighbour entry for the gateway, because the node does not always answer
+        // ARP requests for it. The node never answers on the extra veth of a pod with a direct
+        // interface. It also stays silent on other veths if `arp_ignore` is 2 for all interfaces.
         Item::Neighbour {
             link,
             address: hop,
@@ -421,8 +429,10 @@ pub fn enable_ipv6(items: &mut Items, link: &Link) {
     );
 }
 
-/// Adds the sysctls that enable forwarding. For IPv4, the interface's own setting is set too,
-/// because the kernel checks that of the input interface, and sysctl files may have turned it off.
+/// Adds the sysctls that enable forwarding.
+///
+/// For IPv4, forwarding is also enabled on `link` itself. The kernel checks the setting of a
+/// packet's input interface, and the node's sysctl files may have turned that off.
 pub fn forwarding(items: &mut Items, is_ipv6: bool, link: &Link) {
     match is_ipv6 {
         true => items.extend([set("ipv6/conf", "all", "forwarding", "1")]),
@@ -445,8 +455,8 @@ pub fn is_like(one: IpAddr, other: IpAddr) -> bool {
 }
 
 impl Request {
-    /// Returns true if `item` must not be installed yet. The pod is the target of a live migration,
-    /// and the item would attract traffic for a virtual machine that may still be running on
+    /// Returns true if `item` must not be installed yet, because the pod is the target of a live
+    /// migration. The item would attract traffic for a virtual machine that may still be running on
     /// another node.
     pub(crate) fn defers(&self, item: &Item) -> bool {
         self.is_standby && self.ips().any(|address| item.is_for(address))

@@ -17,8 +17,9 @@ use crate::{DEVICE, Error, Host, Mode, Settings, Uplink};
 const STARTS_WITHIN_MS: u64 = 180_000;
 const UPGRADE: &str = "helm upgrade berth deploy/chart --namespace berth --reuse-values";
 
-/// Describes a routed or overlay pod as the servers and the CNI configuration would create it, so
-/// that the node can be checked in advance.
+/// Describes the first pod that Berth would create on this node, in routed or overlay mode. The
+/// values come from the servers and the CNI configuration. They let the agent check the node before
+/// any pod exists.
 #[derive(Debug)]
 pub struct FirstPod {
     /// The subnets from which the pod's addresses may be allocated.
@@ -88,8 +89,8 @@ impl FirstPod {
             };
             let theirs = IpNet::aggregate(&[&estimate[..], beside].concat());
             let used = [&theirs[..], &self.subnets, &self.node_cidrs, lans].concat();
-            // Do not change the first words of this message. The servers match them, and then keep
-            // the other nodes from switching to Berth.
+            // Do not change the first words of this message. The servers look for those words, and
+            // if they find them, they keep the other nodes from switching to Berth.
             let remedy = remedy(subnet, &self.subnets, &theirs, &used);
             return Err(Error::Config(format!(
                 "the subnet {subnet} overlaps {range}. Check these ranges against your network, and {remedy}"

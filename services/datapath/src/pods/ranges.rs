@@ -52,8 +52,9 @@ impl PodRanges {
             let mut others = subnets
                 .iter()
                 .filter(|other| *other != subnet && is_like(other.addr(), subnet.addr()));
-            // If routed pods have only this subnet in its IP family, and no special settings apply,
-            // all its addresses are treated the same. No list of pods is needed then.
+            // In the simplest setup, pods are routed, this is their only subnet in its IP family,
+            // and no special settings apply. All addresses in the subnet are then treated the same,
+            // so there is no need to list its pods.
             if settings.overlay.is_none()
                 && settings.beside_cidrs.is_empty()
                 && state.outside.is_empty()
@@ -62,9 +63,9 @@ impl PodRanges {
                 return false;
             }
             let is_largest = others.all(|other| other.prefix_len() > subnet.prefix_len());
-            // A subnet that contains the API server's cluster IP counts as shared, so that it gets
-            // no `unreachable` route. That route would keep the operator from reaching Kubernetes
-            // to correct the subnet.
+            // A subnet that contains the API server's cluster IP is misconfigured. Treat it as
+            // shared, so that it gets no `unreachable` route. That route would cut Berth's operator
+            // off from Kubernetes, and the operator could then not correct the subnet.
             settings
                 .api_service_ip
                 .is_some_and(|ip| subnet.contains(&ip))
@@ -125,8 +126,9 @@ impl PodRanges {
         };
     }
 
-    /// Returns alternative nftables matches, at least one of which holds if `field` contains a
-    /// pod's address. The table must also contain [`Self::sets`].
+    /// Returns nftables matches that test whether `field` contains a pod's address. The matches are
+    /// alternatives, so each one belongs in a separate rule. The table must also contain
+    /// [`Self::sets`].
     pub(crate) fn matches(&self, is_ipv6: bool, field: Field) -> Vec<Step> {
         let subnets = self
             .exclusive
@@ -196,8 +198,9 @@ pub fn overlay_subnets(state: &ClusterState, settings: &Settings) -> Vec<IpNet> 
     carried.map(|(subnet, _)| *subnet).collect()
 }
 
-/// Returns the subnets of routed pods that `--pod-cidr` does not list. Such a subnet is recognised
-/// by sharing a CNI network with a listed one, or by having settings for outside hosts.
+/// Returns the subnets of routed pods that `--pod-cidr` does not list. A subnet qualifies if it is
+/// in the same CNI network as a listed subnet. If that cannot be determined, it qualifies if it has
+/// settings for outside hosts.
 fn later_subnets(state: &ClusterState, settings: &Settings) -> Vec<IpNet> {
     let (named, mut later): (Vec<_>, Vec<_>) = state.subnets.iter().partition(|(subnet, _)| {
         settings
@@ -215,9 +218,10 @@ fn later_subnets(state: &ClusterState, settings: &Settings) -> Vec<IpNet> {
     later.into_iter().map(|(subnet, _)| *subnet).collect()
 }
 
-/// Returns true if `subnet` lies in the /64 around one of the nodes' IPv6 addresses. The /64 is a
-/// guess, because an address from DHCPv6 does not show its network's size. The caller does not
-/// apply this to the largest subnet, which is the cluster's own pod network.
+/// Returns true if `subnet` lies in the same /64 as the IPv6 address of any node. The size /64 is a
+/// guess, because an address from DHCPv6 does not show how large its network is.
+///
+/// The caller skips this test for the largest subnet, which is the cluster's own pod network.
 fn is_in_nodes_prefix(subnet: IpNet, state: &ClusterState) -> bool {
     let mut nodes = state.node_addresses().filter(IpAddr::is_ipv6);
     nodes.any(|node| IpNet::new_assert(node, 64).contains(&subnet))
