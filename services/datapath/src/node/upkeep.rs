@@ -222,9 +222,12 @@ fn has_left(request: &Request, held: &Held) -> bool {
     request.is_static && held.get(&request.owner) != Some(&true)
 }
 
-/// Returns the subnets of a routed pod, each with the name of its uplink. Subnets that overlap the
-/// node's own networks are left out. No router forwards such a subnet to a node, and a load
-/// balancer's address in it must stay tracked by conntrack.
+/// Returns the subnets of a routed pod, each with the name of the pod's uplink. The node disables
+/// conntrack for packets that it only forwards to other nodes in these subnets.
+///
+/// Subnets that overlap the node's own networks are left out. No router sends the traffic of such a
+/// subnet to a node. The subnet may also contain a load balancer's address, whose connections must
+/// stay tracked.
 pub(super) fn on_link(
     request: &Request,
     links: &NodeLinks,
