@@ -1,7 +1,7 @@
 //! The storage for backups: a local folder, or a bucket in S3-compatible storage.
 //!
-//! This module does not decide when backups are made. Its functions block on disk IO, so they must
-//! run on a thread that serves no requests.
+//! This module does not decide when backups are made, or which ones are kept. Its functions block
+//! on disk IO, so they must run on a thread that serves no requests.
 
 mod name;
 mod s3;
@@ -133,7 +133,7 @@ impl Archive {
     }
 
     /// Returns the folder if backups are stored locally, and `None` for S3. A new backup is written
-    /// in that folder, so that a rename can complete it.
+    /// to a temporary file in that folder, so that it can be given its final name with a rename.
     pub fn folder(&self) -> Option<&Path> {
         match &self.0 {
             Kind::Folder(path) => Some(path),

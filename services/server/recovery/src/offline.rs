@@ -2,9 +2,9 @@
 //! backup, or from one member's directory after the quorum has been lost. The source is only read.
 //! The new cluster is written to an empty directory, which only becomes valid once it is complete.
 //!
-//! This module uses no listeners, actors or running replica. It is here, and not in `berthctl`,
-//! because it writes the raft log, the history and the ledger, and only the server's crates may
-//! combine those. `berthctl snapshot` and `berthctl recover` run `berthd` to do the work.
+//! This module uses no listeners, actors or running replica. It belongs to the server because it
+//! writes the raft log, the history and the ledger, and only the server's crates may combine those.
+//! `berthctl snapshot` and `berthctl recover` therefore run `berthd` to do the work.
 
 mod command;
 

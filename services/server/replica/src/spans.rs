@@ -1,9 +1,9 @@
 //! The tracing spans of a request. `call` contains `node.add`, which contains `vswitch.grant` and
 //! `journal.commit`.
 //!
-//! All are at debug level. The trace exporter records every level. Without an exporter, and with
-//! logging at info level, no span is created, so they cost nothing. A span is only created below an
-//! enabled parent, so the server's background work starts no traces.
+//! All spans are at debug level, and the trace exporter records every level. If there is no
+//! exporter and the log level is info, no span is created, so the spans cost nothing. A span is
+//! only created below an enabled parent, so the server's background work starts no traces.
 
 use crate::failure::Failure;
 use berth_domain::id::{NodeName, Principal, VSwitchName};
@@ -22,8 +22,8 @@ pub fn call(method: &'static str, principal: &Principal) -> Span {
     )
 }
 
-/// Creates the span for the time that an ADD spends in its node's ENI manager, including any
-/// waiting.
+/// Creates the span for the time that an ADD spends in the actor that manages its node's addresses,
+/// including any waiting.
 pub fn add(parent: &Span, node: &NodeName) -> Span {
     below(
         parent,
@@ -31,7 +31,12 @@ pub fn add(parent: &Span, node: &NodeName) -> Span {
     )
 }
 
-/// Records on an ADD's span where its addresses came from: "given", "ahead", "promised" or "warm".
+/// Records on an ADD's span where its addresses came from:
+/// - "given": the pod already had them, or requested them
+/// - "ahead": they were allocated in advance, with another interface of the pod
+/// - "promised": they were free addresses of the vSwitch
+/// - "warm": they were pre-allocated to the node
+/// - "lent": the node's agent proposed them
 pub fn found(add: &Span, word: &'static str) {
     add.record("found", word);
 }

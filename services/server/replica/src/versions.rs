@@ -1,9 +1,9 @@
-//! Tracks the cluster version, and the range of versions that each member's program supports. Each
-//! process has one such record.
+//! Tracks the cluster version, and the range of cluster versions that each member's program
+//! supports. Each process has one such record.
 //!
-//! Members report their range in the greeting of every stream, and when they join. The ledger
-//! stores only the cluster version. The ranges are not stored, because they change whenever a
-//! member's program is replaced, so only the member's own report is reliable.
+//! A member reports its range when it joins, and whenever it opens a stream to another member. The
+//! ledger stores only the cluster version, not these ranges. A range changes whenever the member's
+//! program is replaced, so only the member's own report is reliable.
 
 use crate::journal::{Journal, Propose};
 use crate::request::proposal;
@@ -29,14 +29,14 @@ struct Shared {
     /// The cluster version of this replica's ledger. The raft thread writes it.
     current: AtomicU32,
     heard: Mutex<BTreeMap<MemberId, VersionRange>>,
-    /// The lower-case names of the nodes whose agents, on their last call to this leader, ran the
-    /// same release as the leader or a later one.
+    /// The nodes whose agents are upgraded, by lower-case name. An agent counts as upgraded if, on
+    /// its last call to this leader, it ran the leader's release or a later one.
     upgraded_agents: Mutex<BTreeSet<NodeName>>,
-    /// The reason why the cluster version is not being raised yet. Empty if there is no higher
-    /// version, or if no check has run.
+    /// The reason why the cluster version is not being raised yet. It is empty if there is no
+    /// higher version to raise it to, or if that has not been checked yet.
     waits_for: Mutex<String>,
-    /// A lock that keeps members from joining between the check of all members' versions and the
-    /// raise of the cluster version.
+    /// A lock that keeps new members from joining while the cluster version is being raised. It is
+    /// held from the check of all members' supported versions until the raise is complete.
     joining: tokio::sync::Mutex<()>,
 }
 
@@ -56,10 +56,11 @@ pub struct CannotApply {
 /// The administrator's settings for when and how far the cluster version may be raised.
 #[derive(Clone, Copy, Debug)]
 pub struct Hold {
-    /// How long all members must have supported the new version before it is raised. This leaves
-    /// time for a rollback.
+    /// The delay before the cluster version is raised, counted from when all members support the
+    /// new version. It leaves time for a rollback.
     pub off: Duration,
-    /// If true, that delay only starts once the agents of all ready nodes are upgraded too.
+    /// If true, the delay before raising the version only starts once the agents of all ready nodes
+    /// are upgraded too.
     pub waits_for_agents: bool,
     /// The highest version to which the cluster may be raised, if there is a limit.
     pub at: Option<ClusterVersion>,
@@ -76,7 +77,8 @@ pub enum Wait {
         /// The member that has not reported.
         member: MemberId,
     },
-    /// A member has not responded recently. It might come back with an older program.
+    /// A member has not responded recently. It might restart with an older program that does not
+    /// support the next version.
     #[error(
         "member {member} has not responded recently; start it, or remove it with `berthctl member remove {member}`"
     )]
@@ -96,8 +98,8 @@ pub enum Wait {
         /// The highest cluster version that this server supports.
         wanted: ClusterVersion,
     },
-    /// Some nodes' agents have not been upgraded yet. The upgrade could still fail on such a node,
-    /// and need to be rolled back.
+    /// Some nodes' agents have not been upgraded yet. If the upgrade fails on one of those nodes,
+    /// it must still be possible to roll back.
     #[error(
         "cluster version {to} waits for agents that run an older release or have not reported: {count}, the first on node {first}; upgrade or \
          start them, or give up the rollback with `berthctl version raise --to {to}`"
@@ -116,7 +118,7 @@ pub enum Wait {
         to: ClusterVersion,
         seconds: u64,
     },
-    /// The option `hold_cluster_version` prevents the raise.
+    /// The option `hold_cluster_version` keeps the cluster at a lower version.
     #[error(
         "the option hold_cluster_version keeps the cluster version at {at}, although all members support {to}; remove the option and restart \
          the servers when you no longer need to roll back"
@@ -211,8 +213,8 @@ impl Versions {
         self.upgraded_agents().contains(&node.small())
     }
 
-    /// Forgets which agents are upgraded. The list would go stale on a follower, which does not
-    /// learn when an agent is rolled back.
+    /// Forgets which agents are upgraded. Only the leader hears from agents. A follower's list
+    /// would become outdated if an agent were rolled back.
     pub fn forget_agents(&self) {
         self.upgraded_agents().clear();
     }
@@ -248,7 +250,8 @@ impl Versions {
         }
     }
 
-    /// Acquires the lock that serializes joins of new members and raises of the cluster version.
+    /// Acquires the lock that keeps a new member from joining while the cluster version is being
+    /// raised.
     pub async fn joining(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.shared.joining.lock().await
     }
@@ -299,7 +302,8 @@ impl Default for Versions {
     }
 }
 
-/// The leader's view of one cluster member, as needed to decide on a raise of the cluster version.
+/// What the leader knows about one cluster member. It is used to decide whether the cluster version
+/// can be raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
     /// The member's id. The member may be a voter or a learner, or be about to become one.
@@ -310,9 +314,12 @@ pub struct Seen {
     pub is_active: bool,
 }
 
-/// Proposes the initial version of a new cluster as its first command, and calls `then` when that
-/// has succeeded or failed. It does not wait for other members, because a new cluster has nothing
-/// to roll back to. A member with an older program stops before that entry, and reports why.
+/// Proposes a new cluster's first command, which sets its cluster version. Calls `then` when that
+/// has succeeded or failed.
+///
+/// Unlike an upgrade, this does not wait for the other members, because a new cluster has nothing
+/// to roll back to. If a member's program is too old for this version, that member stops before
+/// applying the entry, and reports why.
 pub fn begin(at: ClusterVersion, journal: &Address<Journal>, then: impl FnOnce() + Send + 'static) {
     journal.deliver(Propose {
         proposal: raise(at, "the cluster is new"),

@@ -24,9 +24,9 @@ pub struct Name {
 }
 
 impl Name {
-    /// Creates a backup's name. In the cluster and server names, everything except ASCII letters,
-    /// digits and dots becomes a hyphen, because it could clash with the separators or be refused
-    /// by a file system.
+    /// Creates a backup's name. In the cluster and server names, every character except ASCII
+    /// letters, digits and dots is replaced with a hyphen. Other characters could clash with the
+    /// separators, or be refused by a file system.
     pub fn new(saved_s: u64, revision: u64, cluster: &str, server: &str) -> Self {
         let plain = |text: &str| {
             let plain = |c: char| {

@@ -13,8 +13,9 @@ use std::path::Path;
 /// The size of each part of a multipart upload. S3 allows 10,000 parts, and each but the last must
 /// be at least 5 MiB.
 const PART_BYTES: u64 = 8 << 20;
-/// How often a failed S3 request is retried. It is low, because scheduled backups are retried
-/// anyway, and a user who is restoring should see the error soon.
+/// How many times a failed S3 request is retried. A few retries are enough, because a failed
+/// scheduled backup is repeated anyway. A user who is restoring a backup should also see an error
+/// soon.
 const RETRIES: usize = 3;
 /// The timeout for a whole S3 request. The library's default of 30 s is too short to download a
 /// backup with a long history.
@@ -38,7 +39,7 @@ impl Bucket {
                 .filter(|text| !text.is_empty())
         };
         // Require explicit credentials. Without them, the library would query the machine's
-        // metadata service, whichever cloud this runs in.
+        // metadata service, even in a cloud other than AWS.
         if said(Key::AccessKeyId).is_none() || said(Key::SecretAccessKey).is_none() {
             return Err(Error::NoKeys);
         }
@@ -160,8 +161,8 @@ async fn send(path: &Path, upload: &mut dyn MultipartUpload) -> Result<blake3::H
     }
 }
 
-/// Converts an error of the S3 library to our own. The library's messages include most of their
-/// causes but often not the root cause, such as "connection refused", so that is appended.
+/// Converts an error of the S3 library to our own error type. The library's message often omits the
+/// root cause, such as "connection refused". If so, the root cause is appended.
 fn failed(error: impl std::error::Error) -> Error {
     let text = error.to_string();
     let root = std::iter::successors(error.source(), |cause| (*cause).source()).last();

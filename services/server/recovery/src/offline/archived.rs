@@ -33,7 +33,8 @@ pub(super) struct LocalFile {
     downloads: PathBuf,
 }
 
-/// A newer backup that supplies the history for an older backup that contains only its ledger.
+/// A newer backup from which a restore takes the history. It is needed if the backup being restored
+/// contains only a ledger.
 pub(super) struct Donor {
     pub file: LocalFile,
     pub first_revision: u64,
@@ -99,8 +100,9 @@ impl LocalFile {
         Ok(file)
     }
 
-    /// Finds a history for `backup`, which contains only its ledger. Returns the newest intact
-    /// backup in the same location whose history includes that ledger's state, if there is one.
+    /// Finds another backup that can supply the history for `backup`, which contains only a ledger.
+    /// Searches the same folder or bucket, newest first. Returns the first intact backup whose
+    /// history includes the revision of `backup`, with the same hash.
     pub fn donor(&self, backup: &Backup) -> Result<Option<Donor>, Box<dyn Error>> {
         let folder = self.origin.parent().filter(|path| *path != Path::new(""));
         let folder = folder.unwrap_or(Path::new("."));

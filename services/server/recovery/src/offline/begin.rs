@@ -20,8 +20,8 @@ use std::fs;
 use std::path::Path;
 use uuid::Uuid;
 
-/// The number of event groups per commit when the new cluster's history is written. That many take
-/// a few MiB.
+/// When the new cluster's history is written, it is committed after this many revisions. Their
+/// events take a few MiB.
 pub(super) const GROUPS_PER_COMMIT: usize = 4_096;
 
 /// The parameters of a recovery, including who requested it and why. They are recorded in the
@@ -33,13 +33,13 @@ pub struct RecoveryRequest {
     /// Who requested the recovery, for example "offline/anna".
     pub principal: Principal,
     pub reason: Reason,
-    /// True if nodes may have joined after the source was written, so that the ledger does not list
-    /// them.
+    /// True if the ledger may not list all nodes, because some may have joined after the backup or
+    /// directory was last written.
     pub unknown_nodes: bool,
     /// The current time, in milliseconds since 1970.
     pub wall_ms: u64,
-    /// The copy of the claims and settings from Kubernetes. It replaces those in the source if it
-    /// is newer.
+    /// The copy of the settings and static address claims that is kept in Kubernetes. If it is
+    /// newer than the data being recovered, its settings and claims are used instead.
     pub copy: Option<LoadedCopy>,
 }
 
@@ -51,7 +51,8 @@ pub struct NewCluster {
     pub member: u64,
     /// The new cluster's ledger revision right after the recovery.
     pub revision: u64,
-    /// The number of reports that the new cluster waits for before it assigns addresses.
+    /// How many reports the new cluster needs before it assigns addresses. Each node must report
+    /// its running pods, and an administrator may have to confirm that there are no other nodes.
     pub waits_for: usize,
 }
 
@@ -64,8 +65,9 @@ pub struct Recovered {
     pub groups: Vec<EventGroup>,
 }
 
-/// Turns the source's ledger into that of a new cluster, by applying the recovery command. If the
-/// request has a newer copy of the claims and settings, that copy is applied too.
+/// Turns the old cluster's ledger (`source`) into that of a new cluster, by applying the recovery
+/// command. The request may include a copy of the claims and settings from Kubernetes. If that copy
+/// is newer than `source`, it is applied too.
 ///
 /// # Errors
 /// Fails if the ledger refuses the recovery, for example because the new cluster id equals the old
@@ -89,9 +91,9 @@ pub fn recover_ledger(
     Ok(Recovered { ledger, groups })
 }
 
-/// Builds an empty ledger for the installation that `copy` belongs to, dated at its creation. It
-/// takes the place of a backup when there is none, so that the history shows a gap from that time
-/// on.
+/// Builds an empty ledger, to be used in place of a backup when there is none. It has the cluster
+/// id and creation time of the installation that `copy` belongs to. The history therefore shows a
+/// gap from that creation until the recovery.
 pub fn founding(copy: &Ledger, order: &RecoveryRequest) -> Recovered {
     let position = copy.position();
     let mut ledger = Ledger::new(position.first_cluster);
@@ -105,9 +107,11 @@ pub fn founding(copy: &Ledger, order: &RecoveryRequest) -> Recovered {
 }
 
 impl RecoveryRequest {
-    /// Returns the Kubernetes clusters for which a new leader must wait for the operator's reports.
-    /// This combines the source's list with the copy's, because the source may predate a cluster's
-    /// first report.
+    /// Returns the Kubernetes clusters whose operator reports their state. A new leader must wait
+    /// for those reports.
+    ///
+    /// The result combines the list in `source` with the list in the copy from Kubernetes. `source`
+    /// alone may be too old to include every such cluster.
     pub(super) fn with_facts(&self, source: &BTreeSet<ClusterName>) -> BTreeSet<ClusterName> {
         let copied = self.copy.iter().flat_map(|copy| &copy.with_facts);
         source.iter().chain(copied).cloned().collect()
@@ -146,9 +150,9 @@ fn apply_recovery(
     let recover = Command::Recover(recover);
     let mut proposals = Vec::new();
     if ledger.version() < INTEGRITY {
-        // Raise the cluster version first, because the nodes' reports, the repairs and the check
-        // before cloud changes all need it. That is safe, since this program is the new cluster's
-        // only member.
+        // Raise the cluster version first. The steps of a recovery need it: the nodes' reports,
+        // repairs to the ledger, and the check that precedes changes in the cloud. Raising it is
+        // safe, because this program is the new cluster's only member.
         let to = INTEGRITY;
         proposals.push(order.proposal(Command::SetClusterVersion(SetClusterVersion { to })));
     }
@@ -163,8 +167,8 @@ fn apply_recovery(
     })
 }
 
-/// Makes an empty history start at revision `first`, as if retention had deleted all earlier
-/// revisions.
+/// Makes an empty history start at revision `first`, as if all earlier revisions had been deleted
+/// for their age.
 pub(super) fn leave_out(history: &mut HistoryWriter, first: u64) -> Result<(), Error> {
     if first > 1 {
         history.skip_to(first)?;
@@ -230,8 +234,10 @@ pub(super) fn check_empty(path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Creates the data directory of the new cluster's first member. Calls `history` to write the old
-/// history, appends the recovery's events, and stores the ledger as the raft log's first snapshot.
+/// Creates the data directory of the new cluster's first member:
+/// - calls `history`, which writes the old cluster's history
+/// - appends the events that record the recovery
+/// - stores the ledger as the raft log's first snapshot
 pub(super) fn make(
     path: &Path,
     options: Options,

@@ -65,8 +65,9 @@ pub enum Snapshot {
 /// The subcommands of `berthd recover`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum Recover {
-    /// Show the state of a server's data directory. Run it on every remaining server, and recover
-    /// from the one with the highest last term, then the highest last index
+    /// Show the state of a server's data directory. Run this on every remaining server. Recover
+    /// from the one with the highest last term; if several have it, choose the one with the highest
+    /// last index
     Inspect {
         /// The data directory; its server must be stopped
         data_dir: PathBuf,
@@ -76,9 +77,9 @@ pub enum Recover {
     },
     /// Abandon the old cluster, and create a new one from this server's data directory
     ///
-    /// Use this only when a majority of the servers is permanently lost. Changes that only they had
-    /// stored are lost too, so the new cluster assigns no addresses until every node has reported
-    /// its pods; --plan lists these nodes.
+    /// Use this only when a majority of the servers is permanently lost. Any change that was stored
+    /// only on those servers is lost too. The new cluster therefore assigns no addresses until
+    /// every node has reported its pods; --plan lists these nodes.
     Force {
         /// The data directory to recover from; its server must be stopped. Its data is not changed
         data_dir: PathBuf,
@@ -113,11 +114,12 @@ pub struct Begin {
     /// The new cluster's id [default: a random one]
     #[arg(long, value_name = "ID")]
     cluster_id: Option<String>,
-    /// Confirm now that no node has joined since this data was written, instead of later with
-    /// `berthctl recover confirm --unknown-nodes`
+    /// Confirm that no node has joined the cluster since this data was written. Without this flag,
+    /// you must confirm it later with `berthctl recover confirm --unknown-nodes`
     #[arg(long)]
     no_unknown_nodes: bool,
-    /// The folder with Kubernetes' copy of the claims and settings, which is applied if it is newer
+    /// Folder with the copy of the claims and settings that berth-operator keeps in Kubernetes. The
+    /// copy is used if it is newer than the data being recovered
     #[arg(long, value_name = "DIRECTORY")]
     copy: Option<PathBuf>,
     /// The output options

@@ -25,13 +25,14 @@ pub enum Error {
         "this version of berthd cannot replay the member's raft log (use the version that the member ran, or another member's directory)"
     )]
     Apply(#[from] state_machine::Error),
-    /// Replaying the source's raft log gives a different hash than its history has, so they do not
-    /// belong to the same ledger.
+    /// Replaying the source's raft log gives a different hash from the one stored in its history.
+    /// The log and the history therefore do not belong to the same ledger.
     #[error(
         "the data directory is damaged: its raft log and its history differ at revision {revision}; use another member's directory"
     )]
     Contradiction { revision: Revision },
-    /// The source's history has a gap that its raft log cannot fill.
+    /// The history in the source directory is missing some revisions, and they cannot be recreated
+    /// from its raft log.
     #[error(
         "the member's history is missing revisions {first} to {last}, which it had not yet fetched; use another member's directory, or \
          pass --without-history to continue without those history entries (current addresses and claims are not affected)"
@@ -72,7 +73,8 @@ pub enum Error {
         /// The id of the cluster in the source directory, which `--confirm` must match.
         cluster: String,
     },
-    /// The backup file changed between its verification and the copying of its history.
+    /// The backup file is read twice: once to verify it, and once to copy its history. It changed
+    /// in between.
     #[error(
         "the backup file changed while it was being read (from revision {before} to {after}); run the command again"
     )]

@@ -1,10 +1,13 @@
 //! A forced recovery creates a new cluster from one member's data directory, after the other
 //! members are permanently lost.
 //!
-//! It applies the member's whole log, not only the part known to be committed. An entry that a
-//! quorum stored is in the log of every member that could win a later election, and its caller may
-//! already have been told that it succeeded. Entries that were never acknowledged take effect too.
-//! That is allowed, because their callers got no answer.
+//! It applies the member's whole log, not only the part that the member knows to be committed. The
+//! later entries may have been committed without this member learning of it, and their callers may
+//! have been told that they succeeded. Raft guarantees that such entries are in the log of every
+//! member that could win an election.
+//!
+//! As a result, entries that were never committed take effect too. That is allowed, because their
+//! callers got no answer.
 
 use super::begin::{self, NewCluster, RecoveryRequest, recover_ledger};
 use super::{Error, Plan, summary_of};
@@ -30,8 +33,9 @@ use std::sync::Arc;
 /// changes.
 const KIND_NORMAL: u8 = 0;
 
-/// The state of a surviving member's data directory. To choose a source for a recovery, compare all
-/// members, and take the one with the highest last term and then the highest last index.
+/// The state of a surviving member's data directory. It is used to choose the best source for a
+/// recovery. That is the member with the highest last term, and among those the one with the
+/// highest last index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Survivor {
     /// The id of the cluster that the directory belongs to.
@@ -52,8 +56,7 @@ pub struct Survivor {
     /// The revision ranges that are missing from the member's history, because it was still
     /// fetching them.
     pub missing_history: Vec<(u64, u64)>,
-    /// A summary of the data, in the form used to choose automatically among sources for a
-    /// recovery.
+    /// A summary of the data. An automatic recovery compares such summaries to choose its source.
     pub summary: Summary,
 }
 
@@ -62,7 +65,7 @@ pub(super) struct Old {
     pub survivor: Survivor,
     pub ledger: Ledger,
     with_facts: BTreeSet<ClusterName>,
-    /// The event groups that replaying the log produced beyond the end of the stored history.
+    /// The events that are not in the stored history yet. They were produced by replaying the log.
     tail: Vec<EventGroup>,
     reader: HistorySource,
     /// Keeps the directory locked while it is being read.
@@ -175,8 +178,9 @@ pub(super) fn read(path: &Path, options: Options) -> Result<Old, Error> {
     let gaps = history.gaps();
     let mut missing: Vec<(u64, u64)> = gaps.iter().map(|gap| (gap.first, gap.last)).collect();
     if snapshot_revision > through.revision {
-        // The member installed a snapshot from the leader, and stopped before its history recorded
-        // the gap.
+        // The history ends before the snapshot, so the revisions in between are missing too. This
+        // happens if the member installed a snapshot from the leader, and stopped before it
+        // recorded that gap.
         missing.push((through.revision + 1, snapshot_revision));
     }
     let ledger = machine.ledger().clone();

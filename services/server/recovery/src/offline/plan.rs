@@ -1,5 +1,6 @@
-//! Shows what a recovery would keep, and which reports it would wait for. The plan comes from
-//! running the real recovery in memory, so it cannot differ from the result.
+//! Shows what a recovery would keep, and which nodes would have to report their pods afterwards.
+//! The plan is made by running the real recovery in memory, so it cannot differ from the actual
+//! result.
 
 use super::Error;
 use super::begin::{RecoveryRequest, recover_ledger};
@@ -21,8 +22,8 @@ pub struct Plan {
     pub follows_revision: u64,
     /// The time of the source's last change, in milliseconds since 1970. Later changes are lost.
     pub known_until_wall_ms: u64,
-    /// If a newer copy of the claims and settings from Kubernetes would be applied, the time of
-    /// that copy, in milliseconds since 1970.
+    /// The time of the copy of the claims and settings in Kubernetes, in milliseconds since 1970.
+    /// It is only set if that copy is newer than the source, and would therefore be applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copy_wall_ms: Option<u64>,
     /// The lowest revision at which the new cluster would start.
@@ -31,11 +32,12 @@ pub struct Plan {
     pub allocations_kept: u64,
     /// The number of claims that would keep their addresses, with or without a pod.
     pub claims_kept: u64,
-    /// How many of the kept claims have no sandbox. They must also wait for the nodes' reports,
-    /// because their pods may have started since.
+    /// How many of the kept claims (static addresses) are not used by a sandbox. Their pods may
+    /// have started since the source was written, so these claims must also wait for the nodes'
+    /// reports.
     pub claims_held: u64,
-    /// The nodes that must report, or be confirmed by an administrator, before new addresses are
-    /// assigned. Ordered by node id.
+    /// The nodes that the new cluster would wait for before it assigns addresses, ordered by node
+    /// id. Each must report its pods, unless an administrator confirms its state instead.
     pub waits_for: Vec<Waiting>,
     /// True if an administrator must confirm that no other node has joined since the source was
     /// written.
@@ -44,7 +46,8 @@ pub struct Plan {
     pub vswitches: Vec<VSwitchSummary>,
 }
 
-/// A node whose report the recovery would wait for.
+/// A node that would have to report its running pods before the recovered cluster assigns
+/// addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Waiting {
     /// The node's name.
@@ -54,7 +57,8 @@ pub struct Waiting {
     pub identity: String,
     /// The number of allocations that the ledger has on this node.
     pub allocations: u32,
-    /// The number of warm (pre-allocated) addresses on the node, which its report would free.
+    /// The number of addresses that are pre-allocated to the node but unused. They would be freed
+    /// when the node reports.
     pub idle: u32,
 }
 
