@@ -35,7 +35,7 @@ fn processor_time() -> Duration {
     )
 }
 
-/// Simulates one second, in which a share of the nodes report and the audit runs once. Returns the
+/// Simulates one second, in which some of the nodes report and the audit runs once. Returns the
 /// number of commands that the audit wrote.
 fn second(world: &mut World, second: u32) -> usize {
     for number in (second % RENEW_EVERY_S..NODES).step_by(RENEW_EVERY_S as usize) {

@@ -53,7 +53,8 @@ pub struct Config {
     pub copy_directory: Option<PathBuf>,
     /// The folder that contains all server volumes that the operator has created on this node.
     pub volumes_directory: Option<PathBuf>,
-    /// Learners are promoted automatically only if the cluster then has at least this many voters.
+    /// The minimum number of voters that the cluster must have after an automatic promotion.
+    /// Learners wait until enough of them can be promoted to reach this number.
     pub min_voters: u64,
     /// The addresses that the server listens on, and the endpoints that it advertises to clients
     /// and other replicas.
@@ -75,11 +76,11 @@ pub struct Config {
     pub hold: Hold,
     /// The lifetime of the node agents' sessions, and the related timeouts.
     pub session_times: Times,
-    /// If the operator has not reported for this long, the Kubernetes state that it last reported
-    /// is no longer used for decisions.
+    /// The operator reports the state of Kubernetes to the servers. If it has been silent for this
+    /// long, its last report counts as outdated, and is no longer used for decisions.
     pub facts_stale_after_ms: u64,
-    /// Whether nodes may ask the server for the pod names that belong to their recorded network
-    /// flows.
+    /// Whether nodes may ask the server which pods the addresses in their recorded network flows
+    /// belong to.
     pub allow_flows_export: bool,
     /// The size of the reserve file in MiB. It is deleted to make room if the server starts on a
     /// full disk.
@@ -97,10 +98,12 @@ pub struct Config {
     pub cloud_rates: Limits,
     /// The node pool for Kubernetes nodes that have no label naming a pool.
     pub default_pool: Option<NodePoolName>,
-    /// If true, Kubernetes nodes join their pool even if they have room for only a few pods.
+    /// If true, a Kubernetes node joins its node pool even if its instance type supports only a few
+    /// pods.
     pub allow_few_pods: bool,
-    /// An ENI that is tagged for this cluster but unknown to the ledger is deleted this long after
-    /// it was first seen. `None` means never.
+    /// The delay after which an orphaned ENI is deleted, counted from when it was first seen. An
+    /// ENI is orphaned if it is tagged for this cluster but the ledger does not list it. `None`
+    /// means that such ENIs are never deleted.
     pub orphan_after_ms: Option<u64>,
     /// The OTLP endpoint to which traces are sent over gRPC. An empty string disables tracing. With
     /// `None`, the `OTEL_*` environment variables decide.

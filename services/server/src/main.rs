@@ -11,8 +11,8 @@ use clap::Parser;
 use std::error::Error;
 use std::process::ExitCode;
 
-/// Uses mimalloc as the memory allocator. Requests move between threads, so memory is often freed
-/// by a different thread than allocated it, which is where glibc's allocator is slowest.
+/// Uses mimalloc as the memory allocator. Requests move between threads, so memory is often
+/// allocated on one thread and freed on another. glibc's allocator is slow at that.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

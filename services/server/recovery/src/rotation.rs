@@ -1,9 +1,11 @@
-//! Adds a new backup, and deletes or trims this server's older ones to stay within the configured
-//! number and the free disk space.
+//! Adds a new backup, and deletes this server's older backups to stay within the configured number
+//! and the free disk space.
 //!
-//! Only the two newest backups keep their history; keeping two ensures that one damaged file does
-//! not lose it. The newest intact backup is never changed or deleted until a new one has been
-//! stored.
+//! To save space, older backups are also trimmed: their history is removed, and only their ledger
+//! is kept. The two newest backups keep their history, so that it survives even if one of the two
+//! files is damaged.
+//!
+//! The newest intact backup is never changed or deleted until a new one has been stored.
 
 mod room;
 
@@ -20,7 +22,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use tracing::warn;
 
-/// An uncompressed backup can be up to this many times as large as the stored history.
+/// A backup without compression can be up to this many times as large as the history's files, which
+/// are compressed.
 const PLAIN_FACTOR: u64 = 3;
 
 #[derive(Debug, thiserror::Error)]
@@ -57,8 +60,8 @@ struct Older {
 }
 
 impl Rotation {
-    /// Writes a new backup under `name`, and trims or deletes older ones. `own` lists this server's
-    /// existing backups, oldest first.
+    /// Writes a new backup under `name`. Older backups are deleted, or have their history removed
+    /// to save space. `own` lists this server's existing backups, oldest first.
     pub async fn add(&self, own: Vec<Name>, source: Source, name: &Name) -> Result<(), Error> {
         let mut older = self.sort(own, name.saved_s);
         // Delete surplus backups before writing, so that lowering `backup_keep` frees space even on
@@ -76,8 +79,9 @@ impl Rotation {
         // already renamed it.
         drop(fs::remove_file(&self.partial));
         saved?;
-        // The previous backup may now be deleted too. Skip it if it has the new backup's name (same
-        // second and revision), because it has just been overwritten.
+        // Now that the new backup is stored, the previous one may be deleted too. But if both were
+        // made in the same second and at the same revision, they have the same name. The new backup
+        // has then overwritten the previous one, and must not be deleted.
         older
             .spare
             .extend(older.sound.filter(|sound| sound != name));
@@ -85,8 +89,9 @@ impl Rotation {
         Ok(())
     }
 
-    /// Finds the newest intact backup, and orders the others for deletion. Only files in a folder
-    /// are verified, because an S3 bucket protects its objects itself.
+    /// Finds the newest intact backup, and puts the others in the order in which they may be
+    /// deleted. Backups in a local folder are checked for damage. Backups in S3 are assumed to be
+    /// intact, because S3 protects its objects itself.
     fn sort(&self, mut own: Vec<Name>, now_s: u64) -> Older {
         // Treat backups dated in the future as the oldest. Otherwise one made with a wrong clock
         // would keep counting as the newest.
@@ -141,8 +146,9 @@ impl Rotation {
         let revision = Revision(name.revision);
         let part = self.archive.ledger_part(name).await?;
         let chain = history.chain_at(revision).await?;
-        // Trim only backups of our own history. An earlier installation with the same names had a
-        // different history, which exists only in its backups.
+        // Remove the history only if this server's history continues it. The backup could be from
+        // an earlier installation with the same cluster and server names. That installation's
+        // history exists only in its backups, and must be kept.
         let is_ours =
             |its: &[u8]| revision < history.floor() || chain.is_some_and(|ours| ours.0 == its);
         let Some(bytes) = part.without_history(is_ours)? else {

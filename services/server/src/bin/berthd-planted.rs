@@ -1,5 +1,5 @@
 //! A variant of `berthd` in which the safeguards listed in `BERTH_PLANTED` are disabled. The fault
-//! tests use it as their negative control. It is never released.
+//! tests use it to prove that they fail when a safeguard is missing. It is never released.
 
 use berth_conventions::output::note;
 use berthd::config::Flags;

@@ -3,8 +3,9 @@
 use super::{Error, Options, positive, refuse};
 use berthd_recovery::archive::Location;
 
-/// The default interval between backups. It can be long, because nodes report their pods after a
-/// restore, so an old backup loses only history and administrators' changes.
+/// The default interval between backups. It can be long, because little is lost by restoring an old
+/// backup. The nodes report their current pods after a restore, so only recent history and changes
+/// by administrators are lost.
 const INTERVAL_S: u64 = 6 * 3_600;
 /// The default number of backups to keep. At the default interval, that covers two days.
 const KEEP: u64 = 8;

@@ -32,17 +32,18 @@ pub struct Flags {
     /// one
     #[arg(long)]
     pub rejoin: bool,
-    /// With --join or --rejoin: stay a learner, which receives all data but does not vote, until
-    /// `berthctl member promote`
+    /// With --join or --rejoin: stay a learner until `berthctl member promote` is run. A learner
+    /// receives all data but does not vote
     #[arg(long)]
     pub learner: bool,
     /// What to do if the data directory is empty: "new" acts like --bootstrap, and "existing" like
     /// --rejoin. Meant for containers, which always restart with the same arguments
     #[arg(long, value_name = "STATE", env = "BERTH_INITIAL_CLUSTER_STATE")]
     pub initial_cluster_state: Option<ClusterState>,
-    /// With --initial-cluster-state=new: wait until this file says "new", and create the cluster
-    /// with this server alone, or "existing", and join it. berth-operator uses this to choose the
-    /// first server. With it, a server without usable data stays up
+    /// With --initial-cluster-state=new: wait until this file says "new" or "existing". "new"
+    /// creates the cluster with this server alone, and "existing" joins the cluster. berth-operator
+    /// uses this to choose the first server. With this flag, a server that has no usable data keeps
+    /// running instead of exiting
     #[arg(
         long,
         value_name = "FILE",
@@ -50,8 +51,8 @@ pub struct Flags {
         requires = "initial_cluster_state"
     )]
     pub bootstrap_file: Option<PathBuf>,
-    /// The folder with Kubernetes' copy of the claims and settings. With it, the operator can order
-    /// a rebuild through --bootstrap-file
+    /// Folder with the copy of the claims and settings that berth-operator keeps in Kubernetes. If
+    /// it is set, the operator can order a rebuild of the cluster through --bootstrap-file
     #[arg(
         long,
         value_name = "DIRECTORY",
@@ -59,8 +60,8 @@ pub struct Flags {
         requires = "bootstrap_file"
     )]
     pub copy_dir: Option<PathBuf>,
-    /// The folder with all volumes that the operator has made on this node. The server reports
-    /// them, and deletes retired ones
+    /// Folder with all server volumes that the operator has created on this node. The server
+    /// reports what they contain, and deletes those that are no longer needed
     #[arg(
         long,
         value_name = "DIRECTORY",

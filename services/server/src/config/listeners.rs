@@ -33,8 +33,8 @@ struct Said<'a> {
     address: SocketAddr,
     secure: bool,
     advertise_key: &'static str,
-    /// The endpoint to advertise, if one is configured. If there is none and the listener has a
-    /// wildcard address, the endpoint from the member list (`listed`) is used.
+    /// The endpoint to advertise, if one is configured. Otherwise, a listener with a wildcard
+    /// address advertises `listed`, which is this server's endpoint in the member list.
     advertise: &'a Option<String>,
     listed: Option<&'a String>,
 }

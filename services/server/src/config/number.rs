@@ -5,8 +5,9 @@ use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// Rewrites the floats in a TOML text that have no fractional part as integers. Each is padded to
-/// its original width, so that errors still name the right line and column.
+/// Rewrites floats such as `30000.0` in a TOML text as integers. Floats with a fractional part are
+/// left alone. Each integer is padded to the float's width, so that errors still name the right
+/// line and column.
 pub(super) fn whole_numbers(mut text: String) -> String {
     let mut found = Vec::new();
     // Leave invalid TOML unchanged. The caller's parser reports the error.

@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 /// The default duration of a raft tick. Elections then start after 0.5 to 1 s without a leader, so
 /// a new leader serves well within 1.5 s.
 pub(super) const TICK_MS: u64 = 50;
-/// The default number of raft log entries between snapshots. That is about 50 MB of log with full
-/// batches, which a restart replays in a second or two.
+/// The default number of raft log entries between snapshots. With full batches, that many entries
+/// take about 50 MB. A restart replays them in a second or two.
 pub(super) const SNAPSHOT_EVERY_ENTRIES: u64 = 20_000;
-/// The default number of log entries kept before a snapshot. A follower that is less far behind
-/// catches up from the log, and needs no snapshot.
+/// The default number of log entries that are kept from before the newest snapshot. A follower that
+/// lags by fewer entries can catch up from the log, and needs no snapshot.
 pub(super) const SNAPSHOT_KEEP_ENTRIES: u64 = 5_000;
 /// The default delay before the cluster version is raised after an upgrade. It is long enough to
 /// see whether the upgrade worked, and to roll back with one restart.
@@ -24,8 +24,8 @@ pub(super) const CLUSTER_VERSION_HOLD_OFF_S: u64 = 60;
 /// The default size of the reserve file, which is deleted so that the server can start on a full
 /// disk. It is enough for the database to open and write.
 pub(super) const BALLAST_MIB: u64 = 64;
-/// The default amount of free disk space below which the leader refuses new work. It covers several
-/// seconds of full load, and one more snapshot.
+/// The default amount of free disk space below which the leader refuses new work. It is enough for
+/// several seconds of writes at full load, plus one more snapshot.
 pub(super) const DISK_LOW_MIB: u64 = 256;
 pub(super) const LOG_FILTER: &str = "info";
 
@@ -46,8 +46,8 @@ pub struct Options {
     /// Address to listen on for the other servers (gRPC) [default: 127.0.0.1:7401]
     #[arg(long, env = "BERTH_LISTEN_PEER")]
     pub listen_peer: Option<SocketAddr>,
-    /// Address to listen on for /metrics and the console: HTTP on loopback, otherwise HTTPS with
-    /// client certificates [default: 127.0.0.1:7402]
+    /// Address to listen on for /metrics and the console. Serves HTTP on loopback, and otherwise
+    /// HTTPS with client certificates [default: 127.0.0.1:7402]
     #[arg(long, env = "BERTH_LISTEN_METRICS")]
     pub listen_metrics: Option<SocketAddr>,
     /// URL at which clients reach this server, such as "http://10.0.0.5:7400" [default: derived
@@ -79,8 +79,8 @@ pub struct Options {
     )]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<MemberOption>,
-    /// Promote learners automatically only if the cluster then has this many voters; 3 avoids two,
-    /// which survive no failure [default: 1]
+    /// Promote learners automatically only if the cluster then has at least this many voters. Set
+    /// it to 3 to avoid having two voters, which cannot survive the failure of either [default: 1]
     #[arg(long, env = "BERTH_MIN_VOTERS")]
     pub min_voters: Option<u64>,
     /// CA certificate for verifying clients (PEM); if set, every client must present a certificate
@@ -121,19 +121,21 @@ pub struct Options {
     /// [default: 60]
     #[arg(long, env = "BERTH_CLUSTER_VERSION_HOLD_OFF_S")]
     pub cluster_version_hold_off_s: Option<u64>,
-    /// Begin that wait only when the agents of all ready nodes are upgraded too [default: false]
+    /// Start the wait of --cluster-version-hold-off-s only when the agents of all ready nodes are
+    /// upgraded too [default: false]
     #[arg(long, env = "BERTH_CLUSTER_VERSION_WAITS_FOR_AGENTS", num_args = 0..=1, default_missing_value = "true")]
     pub cluster_version_waits_for_agents: Option<bool>,
-    /// Seconds until an agent's session expires if it is not renewed; with fencing "lease", the
-    /// node's static addresses are blocked after three quarters of this time [default: 60]
+    /// Seconds until an agent's session expires if it is not renewed. If a vSwitch uses fencing
+    /// "lease", a node that cannot renew blocks its static addresses after three quarters of this
+    /// time [default: 60]
     #[arg(long, env = "BERTH_SESSION_TTL_S")]
     pub session_ttl_s: Option<u64>,
-    /// Seconds without contact from berth-operator after which its reports count as out of date;
-    /// pods that may need a static address then wait [default: 120]
+    /// Seconds without contact from berth-operator after which its reports count as out of date.
+    /// While they are out of date, pods that may need a static address must wait [default: 120]
     #[arg(long, env = "BERTH_FACTS_STALE_AFTER_S")]
     pub facts_stale_after_s: Option<u64>,
-    /// Allow agents to look up the pod names in their flows, which their --flows-export needs
-    /// [default: true]
+    /// Allow agents to look up which pods their recorded network flows belong to. The agents'
+    /// --flows-export needs this [default: true]
     #[arg(long, env = "BERTH_ALLOW_FLOWS_EXPORT", num_args = 0..=1, default_missing_value = "true")]
     pub allow_flows_export: Option<bool>,
     /// Disk space in MiB to reserve, so that the server can still start when the disk is full
@@ -169,21 +171,22 @@ pub struct Options {
     /// metadata]
     #[arg(long, env = "BERTH_REGION")]
     pub region: Option<String>,
-    /// Calls a minute to the cloud's API, by action, and a percentage of the defaults for the other
-    /// actions, such as "percent=50,AssignPrivateIpAddresses=800" [default: percent=100]
+    /// Rate limits for the cloud's API, such as "percent=50,AssignPrivateIpAddresses=800". ACTION=N
+    /// allows N calls a minute for that action, and percent=N scales the default limits of all
+    /// other actions [default: percent=100]
     #[arg(long, env = "BERTH_CLOUD_RATES")]
     pub cloud_rates: Option<String>,
-    /// The pool that Kubernetes nodes without the label berth.io/pool join; they wait until it
-    /// exists [default: none]
+    /// The node pool for Kubernetes nodes that have no berth.io/pool label. If that pool does not
+    /// exist yet, the nodes wait for it [default: none]
     #[arg(long, env = "BERTH_DEFAULT_POOL")]
     pub default_pool: Option<String>,
     /// Let Kubernetes nodes join a pool even if their instance type supports too few pods; see
     /// `berthctl capacity` [default: false]
     #[arg(long, env = "BERTH_ALLOW_FEW_PODS", num_args = 0..=1, default_missing_value = "true")]
     pub allow_few_pods: Option<bool>,
-    /// Seconds after which an unused ENI that this ledger created is deleted if Berth has no record
-    /// of it; at least 600, or 0 = never. ENIs from before a restore are never deleted this way
-    /// [default: 600]
+    /// Seconds after which an orphaned ENI is deleted; at least 600, or 0 = never. An ENI is
+    /// orphaned if this cluster created it, but it is unused and Berth has no record of it. ENIs
+    /// from before a restore are never deleted this way [default: 600]
     #[arg(long, env = "BERTH_ORPHAN_AFTER_S")]
     pub orphan_after_s: Option<u64>,
     /// OTLP/gRPC collector to send traces to, such as "http://127.0.0.1:4317" [default: from the

@@ -45,8 +45,8 @@ pub enum Start {
     },
 }
 
-/// What an empty data directory means: a new cluster, or a lost disk. The directory itself cannot
-/// show which, so this must be given explicitly.
+/// Says why the data directory may be empty: the cluster is new, or this server has lost its disk.
+/// The server cannot tell these cases apart, so it must be told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ClusterState {
     /// The cluster does not exist yet, and this server is one of its first members
@@ -135,16 +135,17 @@ pub(super) fn start(options: &Options, flags: &Flags) -> Result<Start, Error> {
     }
 }
 
-/// Returns the start mode for an empty data directory, as selected by `--initial-cluster-state` for
-/// unattended servers. Returns `None` if the normal start mode applies.
+/// Returns the start mode to use if the data directory is empty, as selected by
+/// `--initial-cluster-state`. That flag is for servers that always restart with the same arguments.
+/// Returns `None` if the normal start mode applies.
 pub(super) fn if_empty(options: &Options, flags: &Flags) -> Result<Option<Start>, Error> {
     let is_said = flags.dev || flags.bootstrap || flags.join.is_some() || flags.rejoin;
     let state = flags.initial_cluster_state.filter(|_| !is_said);
     match (state, members(options)?) {
         (None, _) => Ok(None),
         (Some(ClusterState::New), members) => bootstrap(options, flags, members).map(Some),
-        // A sole member has no other server to rejoin, and must not create a new cluster. Fall back
-        // to the normal restart, which refuses an empty directory.
+        // The only member of a cluster has no other server to rejoin, and it must not create a new
+        // cluster either. Fall back to the normal restart, which refuses an empty directory.
         (Some(ClusterState::Existing), members) if members.len() < 2 => Ok(None),
         (Some(ClusterState::Existing), members) => {
             rejoin(&name(options, flags)?, members, false).map(Some)
@@ -236,8 +237,8 @@ fn scheme(text: &str) -> &'static str {
     }
 }
 
-/// Returns the configured cluster id. If there is none, returns a hash of the member list, so that
-/// members that are started independently compute the same id.
+/// Returns the configured cluster id. If there is none, returns a hash of the member list. Members
+/// that are started independently thus arrive at the same id.
 fn cluster_id(options: &Options, members: &[Member]) -> Result<String, Error> {
     if let Some(said) = &options.cluster_id {
         let plain = said

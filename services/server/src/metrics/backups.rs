@@ -22,8 +22,8 @@ pub(super) struct BackupGauges {
 }
 
 impl LastBackup {
-    /// Starts with the current time as the time of the last backup, so that a server that never
-    /// completes one also triggers the alert.
+    /// Creates the record, with the current time as the time of the last backup. If the server
+    /// never completes a backup, the age therefore still grows, and triggers the alert.
     pub fn new(interval_s: u64) -> Self {
         Self {
             saved_s: Arc::new(AtomicU64::new(now_wall_ms() / 1_000)),

@@ -1,6 +1,8 @@
-//! An automatic rebuild, which the operator orders after the servers have lost their data or their
-//! quorum. It chooses the source that loses the least, and runs a forced recovery or a restore in
-//! the server's own data directory.
+//! Rebuilds the cluster automatically. The operator orders this after the servers have lost their
+//! data or their quorum.
+//!
+//! The rebuild chooses the source with which the least is lost: this server's own data, a backup,
+//! or the copy in Kubernetes. It then creates the new cluster in the server's own data directory.
 
 use super::archived::{LocalFile, wait};
 use super::force::{self, ForceOptions};
@@ -36,7 +38,7 @@ impl Rebuild {
         matches!(Directory::inspect(&self.data_directory), Ok(Found::Store(own)) if own.cluster_id == self.order.cluster)
     }
 
-    /// Runs the rebuild, and returns a sentence on which source was used and what was lost. It
+    /// Runs the rebuild. Returns a sentence that says which source was used and what was lost. It
     /// deletes no data, and can safely be run again after an error or a crash.
     pub fn run(&self) -> Result<String, Box<dyn Error>> {
         let copy = backup::copy::read(&self.copy_directory)?;
@@ -109,8 +111,8 @@ impl Rebuild {
             return Ok(None);
         }
         let old = force::read(&path, Options::default());
-        // If the directory is locked, the data is intact and another process is still writing it.
-        // Fail instead of moving it aside.
+        // If the directory is locked, another process is still writing to it, so its data is not
+        // damaged. Fail, instead of moving the data aside.
         if let Err(super::Error::Store(error @ berth_store::Error::InUse { .. })) = old {
             return Err(error.into());
         }
@@ -121,9 +123,11 @@ impl Rebuild {
         Ok(old.map(|old| old.survivor.summary))
     }
 
-    /// Returns an intact backup if using it would lose less than using the server's own data. If
-    /// the backup storage does not answer, that is an error; it is not treated as having no
-    /// backups.
+    /// Returns an intact backup if restoring it would lose less than recovering from the server's
+    /// own data.
+    ///
+    /// Fails if the backup storage does not answer. We must not conclude from that that there are
+    /// no backups.
     fn better_backup(
         &self,
         copy: &Ledger,

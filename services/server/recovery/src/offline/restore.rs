@@ -12,7 +12,8 @@ use berthd_replica::backup::{self, Backup};
 use berthd_replica::history::record;
 use std::path::Path;
 
-/// The backup to restore, and if that backup has no history, a newer backup that supplies it.
+/// The backup to restore. If it has no history, this also holds a newer backup from which the
+/// history is taken.
 pub(super) struct Source {
     file: LocalFile,
     donor: Option<Donor>,
@@ -37,8 +38,8 @@ impl Source {
     }
 }
 
-/// Returns the plan of a restore from `file`: what it would keep, and which reports it would wait
-/// for. Nothing is written.
+/// Returns the plan of a restore from `file`: what it would keep, and which nodes would have to
+/// report their pods afterwards. Nothing is written.
 ///
 /// # Errors
 /// Fails if the file cannot be read or is not a valid backup.
@@ -52,8 +53,8 @@ pub(crate) fn restore_plan(
 }
 
 /// Creates the data directory of a new cluster from a verified backup. A directory that is not
-/// empty is left untouched. If the backup has no history, it is taken from the newer backup in
-/// `source`, if there is one.
+/// empty is left untouched. If the backup has no history, the history is taken from the newer
+/// backup in `source`, if there is one.
 ///
 /// # Errors
 /// Returns `NotEmpty`, `Changed`, or an IO error.
@@ -88,8 +89,9 @@ pub(super) fn restore(
     )
 }
 
-/// Creates the data directory of a new cluster from only the copy of the claims and settings in
-/// Kubernetes. The new cluster has no allocations and no earlier history.
+/// Creates the data directory of a new cluster without a backup. It uses only the copy of the
+/// claims and settings that is kept in Kubernetes. The new cluster has no allocations and no
+/// earlier history.
 pub(crate) fn restore_copy(
     copy: &LoadedCopy,
     directory: &Path,

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-/// The percentages of free disk space below which a kubelet evicts pods by default: for the disk
-/// with the images, and for its own disk.
+/// By default, a kubelet evicts pods when a disk's free space falls below these percentages. The
+/// first applies to the disk with the container images, and the second to the kubelet's own disk.
 const EVICTION_PERCENTS: [u64; 2] = [15, 10];
 /// The percentage of the disk that a large backup must leave free, so that pods still have room to
 /// write.
@@ -16,8 +16,8 @@ const LARGE_BYTES: u64 = 64 << 20;
 pub(super) struct Room {
     pub size_bytes: u64,
     pub free_bytes: u64,
-    /// The least space that any backup must leave free. The disk may also hold the data directory,
-    /// and the server refuses new pods when that disk is low.
+    /// The least space that any backup must leave free. The same disk may hold the data directory,
+    /// and the server refuses new pods when that directory's disk is nearly full.
     pub reserve_min_bytes: u64,
 }
 
@@ -38,9 +38,12 @@ impl Room {
         }
     }
 
-    /// Returns how much space a backup of this size must leave free. A small backup only has to
-    /// stay above the next eviction threshold and the minimum, so that a fairly full disk does not
-    /// prevent it.
+    /// Returns how much disk space a backup of this size must leave free. It is never less than
+    /// `reserve_min_bytes`.
+    ///
+    /// A large backup must leave `RESERVE_PERCENT` of the disk free. A small backup is allowed on a
+    /// fuller disk. It only must not push the free space below the next threshold at which the
+    /// kubelet evicts pods.
     pub fn reserve_bytes(&self, backup_bytes: u64) -> u64 {
         let share = |percent| self.size_bytes / 100 * percent;
         if backup_bytes >= LARGE_BYTES {
