@@ -41,9 +41,10 @@ use tokio::task::LocalSet;
 use tokio::time::sleep;
 use tracing::info;
 
-/// How long a server whose replica has failed stays in standby before it exits to be restarted. The
-/// cause, such as a full disk, may have gone by then. A server that was removed from the cluster
-/// stays in standby.
+/// How long a server waits in standby after its replica has failed. It then exits, so that it is
+/// restarted. The cause of the failure, such as a full disk, may have gone by then.
+///
+/// This does not apply to a server that was removed from the cluster, which stays in standby.
 const RESTART_AFTER: Duration = Duration::from_secs(300);
 
 /// The reason why the server could not start, or had to stop.
@@ -104,8 +105,8 @@ pub enum Error {
     /// The replica stopped on its own, because of a fatal error or its removal from the cluster.
     #[error("the server stopped: {0}")]
     Stopped(String),
-    /// A rebuild has replaced this data directory's cluster, and another volume on this node holds
-    /// the new cluster.
+    /// This data directory belongs to a cluster that has been replaced by a rebuild. Another volume
+    /// on this node holds the new cluster.
     #[error(
         "a rebuild has replaced this cluster with the one in the node's folder {0}; to use these data all the same, rename that folder"
     )]
@@ -113,8 +114,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns true if the replica stopped because it was removed from the cluster. The message is
-    /// compared, because the engine reports its faults as text.
+    /// Returns true if the replica stopped because it was removed from the cluster. This compares
+    /// the error message, because the replica's engine reports its faults only as text.
     fn is_removal(&self) -> bool {
         matches!(self, Self::Stopped(text) if *text == berth_raft::driver::event::Stopped::Removed.to_string())
     }
@@ -133,8 +134,8 @@ pub fn run(flags: &Flags) -> Result<(), Error> {
         .enable_all()
         .build()
         .map_err(|source| system("runtime", source))?;
-    // Stay inside the runtime until the `LocalSet` is dropped, because the timers of its remaining
-    // tasks need the runtime when they are dropped.
+    // Stay inside the runtime until the `LocalSet` is dropped. Its remaining tasks may own timers,
+    // and dropping a timer needs the runtime.
     let _inside = runtime.enter();
     let local = LocalSet::new();
     local.block_on(&runtime, serve(&config))
@@ -193,8 +194,8 @@ async fn serve(config: &Config) -> Result<(), Error> {
         certificates: client_certificates,
         disk: &disk,
     };
-    // Opening the data directory may take minutes if the server has to join a cluster. A server
-    // that the operator manages answers in standby mode meanwhile.
+    // Opening the data directory may take minutes if the server has to join a cluster. If the
+    // operator manages this server, answer its queries in standby mode during that time.
     let begun = tokio::select! {
         begun = begin(config, &advertised, &dialer, &disk) => begun?,
         ended = standby.serve(&bound), if config.is_managed() => return ended,

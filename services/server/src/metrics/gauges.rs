@@ -1,5 +1,5 @@
-//! The gauges that are read from this replica at each scrape: address counts by state, raft's
-//! progress, and the invariants that are cheap to check.
+//! The gauges that are read from this replica at each scrape. They show address counts by state,
+//! raft's progress, and the results of those consistency checks that are cheap to run.
 
 use super::Health;
 use berth_conventions::reason::{Reason, Severity};

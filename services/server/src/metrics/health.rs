@@ -17,8 +17,9 @@ use berthd_replica::failure::Failure;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// How long a scrape waits for fresh forecasts of when subnets will be full. A whole scrape has
-/// only two seconds. If the forecasts take longer, it uses those that the previous scrape started.
+/// How long a scrape waits for fresh forecasts of when subnets will be full. It must be short,
+/// because the whole scrape has only two seconds. If the forecasts take longer, the scrape uses the
+/// ones that were computed for the previous scrape.
 const FORECAST_PATIENCE: Duration = Duration::from_millis(200);
 const DAY_SECONDS: f64 = 86_400.0;
 
@@ -169,8 +170,11 @@ impl Health {
             ];
             self.quota.with(&labels).set(limit.ratio());
         }
-        // There are no usage figures during a recovery, because no address counts as free then.
-        // Sort ascending, so that the fullest range of a subnet sets its gauge last.
+        // There are no usage figures during a disaster recovery, because no address counts as free
+        // then.
+        //
+        // A subnet can have several ranges but has only one gauge. Sort by usage, so that the
+        // fullest range sets the gauge last.
         let mut fills = fills.unwrap_or_default();
         fills.sort_by(|one, other| one.percent().total_cmp(&other.percent()));
         for fill in fills {
@@ -197,8 +201,8 @@ impl Health {
         let forecasts = forecasts.unwrap_or_default();
         self.show_forecasts(forecasts.clone());
         let mut others = warnings::list(backend, &self.certificates, forecasts).await?;
-        // On a follower, the request for the leader's findings fails. There are then none to
-        // report.
+        // Only the leader knows some of the problems. On a follower, asking for them fails, so
+        // report none of them.
         let found = found.unwrap_or_default();
         others.extend(found.of_holders);
         self.count_findings(&found.of_objects, &others);
@@ -206,8 +210,8 @@ impl Health {
         Ok(())
     }
 
-    /// Publishes each member's name in a separate series. Adding a name label to the members' other
-    /// series would break queries that join them.
+    /// Publishes each member's name in a separate series. Adding a name label to the other series
+    /// about members would break existing queries that join those series.
     fn show_names(&self, names: &[(u64, String)]) {
         self.names.clear();
         for (id, name) in names {
@@ -217,7 +221,8 @@ impl Health {
 
     fn show_forecasts(&self, mut forecasts: Vec<Forecast>) {
         self.full_in.clear();
-        // Sort so that the range of a subnet that will be full first sets its gauge last.
+        // A subnet can have several ranges but has only one gauge. Sort so that the range that will
+        // be full first sets the gauge last.
         forecasts
             .sort_by_key(|one| Reverse(one.full_in_days.map(|days| (days * DAY_SECONDS) as u64)));
         for one in forecasts {

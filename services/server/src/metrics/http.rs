@@ -14,8 +14,9 @@ use std::time::{Duration, Instant};
 /// How long a scrape or a readiness probe waits for the raft thread. After that, a scrape returns
 /// the previous values, and a probe fails.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// How long it normally takes for two learners of a sole voter to be promoted. A learner that has
-/// waited longer assumes that the other one is lost, and counts as ready for `/readyz?settled`.
+/// If a cluster has one voter and two learners, both learners are normally promoted within this
+/// time. A learner that has waited longer assumes that the other learner is lost. It then counts as
+/// ready for `/readyz?settled`.
 const PROMOTED_WITHIN: Duration = Duration::from_secs(60);
 
 pub fn router(
@@ -39,11 +40,13 @@ pub fn router(
         .route("/readyz", get(ready))
 }
 
-/// Answers `/readyz`, which requires that the server can reach a leader.
-///
-/// `/readyz?voter` also requires a vote. It is meant for a disruption budget: a learner adds
-/// nothing to the quorum, so no other member may be evicted yet. `/readyz?settled` also accepts the
-/// learner of a sole voter, which may wait forever for a third server.
+/// Answers `/readyz`, which succeeds if the server can reach a leader. There are two stricter
+/// variants:
+/// - `/readyz?voter` also requires that this server is a voter. It is meant for a
+///   PodDisruptionBudget. A learner adds nothing to the quorum, so it must not allow another member
+///   to be evicted.
+/// - `/readyz?settled` is the same, but also accepts a learner in a cluster with only one voter.
+///   Such a learner is not promoted until a third server joins, which may never happen.
 async fn readiness(
     backend: &Backend,
     reaches_a_leader: bool,

@@ -18,8 +18,8 @@ use std::fs;
 use std::time::Duration;
 use tracing::{debug, info, warn};
 
-/// How often the scheduler checks whether a backup is due. It polls instead of sleeping for the
-/// whole interval, because that depends on the wall clock, which may jump.
+/// How often the scheduler checks whether a backup is due. It does not simply sleep until the next
+/// backup, because the due time depends on the wall clock, which may jump.
 const LOOK_EVERY_S: u64 = 10;
 /// How long to wait before retrying a failed backup, unless the backup interval is shorter.
 const RETRY_AFTER_S: u64 = 300;
@@ -30,8 +30,8 @@ struct Scheduler {
     schedule: BackupSchedule,
     rotation: Rotation,
     reads: Reads,
-    /// A backup name with this server's cluster id and server name, used to recognize its own
-    /// backups.
+    /// A template for the names of this server's backups. Only the cluster id and the server name
+    /// are set, which is enough to recognize those backups.
     own: Name,
     last: LastBackup,
     /// The time of this server's newest backup, in seconds since 1970. `None` until one has been
@@ -137,8 +137,9 @@ impl Scheduler {
         Ok(())
     }
 
-    /// Returns true if the backup was made by a server that has left this cluster, and is so old
-    /// that this server would have deleted it by now.
+    /// Returns true if another server's backup can be deleted. That server must have left this
+    /// cluster. The backup must also be so old that this server would have deleted it, had it been
+    /// its own.
     fn is_abandoned(&self, name: &Name, ledger: &Ledger) -> bool {
         let kept_s = self.schedule.interval_s.saturating_mul(self.schedule.keep);
         let mut members = ledger.members();
@@ -154,8 +155,10 @@ impl Scheduler {
     }
 
     /// Returns a frozen copy of the state to back up. Returns `None` if a backup is not worthwhile
-    /// now, because no leader is reachable and the state may be outdated, there are no vSwitches
-    /// yet, or a recovery is in progress.
+    /// now, for one of these reasons:
+    /// - No leader is reachable, so the state may be outdated.
+    /// - There are no vSwitches yet.
+    /// - A disaster recovery is in progress.
     async fn source(&self) -> Result<Option<Source>, Failure> {
         if !super::health::reaches_a_leader(&self.reads.role()) {
             return Ok(None);

@@ -48,11 +48,12 @@ pub struct Advertised {
 
 /// The member id of the single server that `--dev` runs.
 const DEV_MEMBER: u64 = 1;
-/// The prefix of the ids of clusters created with `--dev`. That mode refuses other clusters'
-/// directories, because their replica would wait forever for the other members.
+/// The ids of clusters that were created with `--dev` start with this prefix. `--dev` refuses a
+/// data directory from any other cluster, because that replica would wait forever for the other
+/// members.
 const DEV_CLUSTER: &str = "dev-";
-/// How long a server that the operator manages waits before it tries again to open a data directory
-/// that it could not use.
+/// If the data directory cannot be used, a server that the operator manages waits this long before
+/// it tries to open the directory again.
 const REOPEN_EVERY: Duration = Duration::from_secs(10);
 const MIB: u64 = 1024 * 1024;
 
@@ -117,8 +118,8 @@ async fn open(
             cluster_id,
         } => {
             let directory = Directory::open(path, options)?;
-            // Skip the check of the member id if the operator manages this server. The operator
-            // gives a member's data to another server when the StatefulSet must shrink.
+            // Do not check the member id if the operator manages this server. When the StatefulSet
+            // must shrink, the operator may deliberately give one member's data to another server.
             let other =
                 others_id(&directory, members, &config.name).filter(|_| !config.is_managed());
             directory.expect(cluster_id.as_deref(), other)?;
@@ -192,9 +193,12 @@ fn dev(path: &Path, options: Options) -> Result<Begun, Error> {
     ))
 }
 
-/// Returns this server's id from the member list if the directory belongs to a differently named
-/// member of that list. The caller then refuses the directory. Returns `None` otherwise, which
-/// includes a server that has rejoined, whose id is not in the list.
+/// Detects a data directory that belongs to another server in the configured member list. If so,
+/// returns the id that the list gives to this server. The caller then refuses the directory,
+/// because the ids differ.
+///
+/// Returns `None` otherwise. A server that has rejoined the cluster also gets `None`, because its
+/// new id is not in the list.
 fn others_id(directory: &Directory, members: &[Member], name: &NodeName) -> Option<u64> {
     let id = MemberId(directory.identity().member_id);
     let owner = members.iter().find(|member| member.id == id)?;
@@ -202,9 +206,11 @@ fn others_id(directory: &Directory, members: &[Member], name: &NodeName) -> Opti
     (owner.name != own.name).then_some(own.id.0)
 }
 
-/// Fails if the other listed members answer, and none of them belongs to the directory's cluster.
-/// This server would otherwise serve their clients with another cluster's data. Members that do not
-/// answer are ignored, and one member of our cluster is enough to pass.
+/// Checks that the data directory belongs to the same cluster as the other listed members.
+/// Otherwise this server would answer their clients with another cluster's data.
+///
+/// Members that do not answer are ignored. The check only fails if some members answer, and all of
+/// them belong to a different cluster.
 async fn check_cluster(
     directory: &Directory,
     path: &Path,
@@ -308,9 +314,9 @@ struct Joining<'a> {
 // === impl Joining ===
 
 impl Joining<'_> {
-    /// Joins the cluster as a learner. The data directory is created before the cluster is asked to
-    /// add the member. After a crash in between, the request is simply repeated with the same
-    /// member id and store id.
+    /// Joins the cluster as a learner. Creates the data directory first, and only then asks the
+    /// cluster to add the member. If the server crashes in between, it can therefore repeat the
+    /// request with the same member id and directory id.
     async fn join(&self, options: Options, set_aside: bool) -> Result<Begun, Error> {
         let path = &self.config.data_directory;
         let replaces = if set_aside { self.set_aside(path)? } else { 0 };
@@ -375,9 +381,9 @@ impl Joining<'_> {
         Ok(replaces)
     }
 
-    /// Returns the id of the member that this server replaces: the old directory's member if it is
-    /// still in the cluster, or else the member with this server's name. Returns 0 if there is
-    /// none.
+    /// Returns the id of the member that this server replaces, or 0 if there is none. That is the
+    /// member that the old data directory belonged to, if it is still in the cluster. Otherwise it
+    /// is the member with this server's name.
     fn replaced(&self, by_directory: u64, members: &[PeerMember]) -> u64 {
         if members.iter().any(|member| member.id == by_directory) {
             return by_directory;

@@ -31,8 +31,8 @@ pub(super) async fn provision(config: &Config, note: &Note) -> Result<Provision,
 }
 
 /// Returns this machine's region from the instance metadata service, and caches it in the data
-/// directory. Only the first start needs that service, because a ledger's vSwitches never change
-/// their region.
+/// directory. Later starts use the cached value. It cannot become outdated, because a ledger's
+/// vSwitches never move to another region.
 async fn own_region(note: &Note) -> Result<RegionId, Error> {
     if let Some(region) = note.read().and_then(RegionId::new) {
         return Ok(region);

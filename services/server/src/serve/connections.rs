@@ -52,8 +52,8 @@ struct Server {
     caller: Result<Caller, String>,
     certificate: Option<Arc<PeerCertificate>>,
     slot: Slot,
-    /// Moves the connection to another runtime. It is taken at the first call, which decides
-    /// whether the connection moves.
+    /// A channel for moving the connection to another Tokio runtime. The connection's first call
+    /// decides whether it moves, and takes this value.
     move_to: Option<oneshot::Sender<Handle>>,
 }
 
@@ -70,9 +70,10 @@ pub async fn serve(
     listener.serve(acceptor, shutdown, handle).await;
 }
 
-/// Serves one connection until it closes or its certificate becomes invalid. If its first call is a
-/// node's watch stream, the connection moves to the watchers' thread, which then also does its
-/// framing, encryption and writes.
+/// Serves one connection until it closes or its certificate becomes invalid.
+///
+/// If the first call opens a node's watch stream, the connection moves to the thread that serves
+/// watches. That thread then also does the connection's HTTP/2 framing, encryption and writes.
 async fn serve_connection(connection: Connection, entry: Arc<Entry>, limits: Limits) {
     let (credential, socket) = (connection.credential, connection.socket);
     let certificate = credential.as_ref().map(|own| Arc::clone(&own.certificate));
@@ -90,8 +91,8 @@ async fn serve_connection(connection: Connection, entry: Arc<Entry>, limits: Lim
         move_to: Some(move_to),
     };
     let mut run = Box::pin(async move {
-        // Check the certificate first on every poll, so that a flood of calls cannot delay the
-        // effect of its revocation.
+        // Check the certificate first on every poll. Otherwise a client with a revoked certificate
+        // could keep its connection open by sending a flood of calls.
         tokio::select! {
             biased;
             () = Credential::until_invalid(credential.as_ref()) => {}
@@ -125,8 +126,8 @@ impl Server {
         let mut gone = pin!(gone);
         let (open, is_open) = watch::channel(());
         let mut open = Some(open);
-        // Track activity with a flag, because resetting the idle timer on every call would cost
-        // more.
+        // Record activity in the flag `was_used`. That is cheaper than resetting the idle timer on
+        // every call.
         let (mut idle, mut was_used) = (pin!(sleep(IDLE_TIMEOUT)), false);
         loop {
             let call = tokio::select! {
@@ -144,7 +145,8 @@ impl Server {
                         continue;
                     }
                     // Close an idle connection gracefully first, so that a call that is already on
-                    // its way is still served. Drop it if it is still idle at the next timeout.
+                    // its way is still served. If the connection is still idle at the next timeout,
+                    // drop it.
                     connection.graceful_shutdown();
                     match open.take() {
                         Some(_) => continue,

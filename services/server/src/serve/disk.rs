@@ -1,5 +1,5 @@
 //! Describes the content of this server's data directory, and of the other server volumes on its
-//! node. The server answers that query whether or not its replica is running.
+//! node. The server can give this description even while its replica is not running.
 
 use crate::config::Config;
 use berth_disks::{Disk, Folder, State, Summary, folder};
@@ -64,8 +64,8 @@ impl LocalDisk {
         Ok(disk)
     }
 
-    /// Returns the name of another volume on this node whose cluster has replaced the data
-    /// directory's cluster, if there is one.
+    /// Checks whether this server's cluster has been replaced by a newer one that is stored in
+    /// another volume on this node. If so, returns that volume's name.
     pub fn successor(&self) -> Option<String> {
         let own = folder::read_summary(&self.data_directory)?;
         let mut others = self.read().ok()?.others.into_iter();
@@ -73,8 +73,8 @@ impl LocalDisk {
         successor.map(|folder| folder.name)
     }
 
-    /// Writes a summary file into each volume on this node that lacks one, as those from earlier
-    /// releases do.
+    /// Writes a summary file into each server volume on this node that has none. Earlier releases
+    /// did not write such files.
     pub fn summarize_volumes(&self) {
         let Some(volumes) = &self.volumes_directory else {
             return;
@@ -87,8 +87,9 @@ impl LocalDisk {
         }
     }
 
-    /// Records in the directory's summary that its member was removed from the cluster. This must
-    /// be done here, because the replica stops before the summary can be refreshed from it.
+    /// Updates the data directory's summary file to say that this member was removed from the
+    /// cluster. The file is normally refreshed from the running replica, but a removed replica
+    /// stops before that can happen.
     pub fn mark_removed(&self) {
         let Some(mut summary) = self.known.borrow().own.summary.clone() else {
             return;

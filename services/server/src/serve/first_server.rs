@@ -1,5 +1,5 @@
-//! Lets one server create a cluster on its own, for the others to join. The operator uses this when
-//! it is unknown how many of the listed members can run.
+//! Lets one server create a cluster on its own, which the others then join. The operator starts
+//! clusters this way when it does not know how many of the listed members will be able to run.
 
 use crate::config::{ClusterState, Config, Start};
 use berthd_api::peer::{Dialer, REMIND_EVERY, join};

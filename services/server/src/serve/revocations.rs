@@ -12,9 +12,9 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub struct Revocations(pub watch::Receiver<Revoked>);
 
-/// Returns a function that checks whether the peer's certificate is in a set of revocations.
-/// Returns `None` if the certificate names no valid identity, in which case it cannot make any
-/// calls anyway.
+/// Returns a function that takes the set of revoked certificates, and checks whether the peer's
+/// certificate is in it. Returns `None` if the certificate names no valid identity. Such a peer
+/// cannot make any calls anyway.
 fn is_in(peer: &PeerCertificate) -> Option<impl Fn(&Revoked) -> bool + use<>> {
     let caller = Caller::from_peer(peer).ok()?;
     let (name, certificate) = (caller.identity(), caller.certificate?);
