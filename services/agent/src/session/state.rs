@@ -5,8 +5,9 @@
 //! last confirmed renewal. The servers start counting later, so they never expire a session that
 //! the agent still considers valid.
 
-/// The number of renewals per fence timeout. With three, one lost renewal or a leader election does
-/// not block any static address.
+/// The kernel blocks static addresses if the session is not renewed for some time. This is how many
+/// renewals the agent sends within that time. With three, no address is blocked if one renewal is
+/// lost or delayed by a leader election.
 const RENEWALS_PER_FENCE: u64 = 3;
 /// The delay before retrying when no server responded. Also the delay before opening a new session
 /// when a renewal was refused. It is about as long as a leader election.
