@@ -1,6 +1,7 @@
-//! Takes a node over from Terway, Alibaba Cloud's CNI plugin. The agent reports Terway's pods to
-//! the leader, and opens no session until the node has been imported. It then adopts the pods'
-//! veths.
+//! Takes a node over from Terway, Alibaba Cloud's CNI plugin.
+//!
+//! The agent first reports Terway's pods to the servers' leader. It opens no session until the
+//! servers have imported the node with those pods. It then takes over the pods' veths.
 
 mod sandboxes;
 
@@ -24,8 +25,8 @@ use crate::pods::record::{Allocation, Key};
 use crate::session::state::State;
 use sandboxes::{Found, Pod};
 
-/// Terway's state folder, which shows that Terway is installed. It survives a reboot, after which
-/// this agent may start before Terway's daemon.
+/// Terway's state folder. If it exists, Terway is installed. We check the folder because it
+/// survives a reboot, after which this agent may start before Terway's daemon.
 const STATE: &str = "var/lib/cni/terway";
 const SOCKET: &str = "run/eni/eni.socket";
 /// The pause between checks of Terway's state.
@@ -38,15 +39,15 @@ const PATIENCE: Duration = Duration::from_millis(PATIENCE_MS);
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 pub struct Takeover {
-    /// The folder below which Terway's files are looked for. `None` if Berth serves only secondary
-    /// networks, so that Terway can stay.
+    /// The root folder under which to look for Terway's files. `None` if Berth serves only
+    /// secondary networks. Terway then keeps running, and nothing is taken over.
     root: Option<PathBuf>,
     parts: &'static Parts,
     was_running: bool,
     /// The pods whose interfaces cannot be adopted, and which must be restarted instead.
     need_restart: BTreeSet<Owner>,
-    /// The pods whose adoption failed and must be retried, even if their interface was already
-    /// recorded.
+    /// The pods that we failed to take over from Terway. They are tried again, even if we have
+    /// already saved a record of their interface.
     unfinished: BTreeSet<Owner>,
     last_warning: String,
 }
@@ -63,9 +64,12 @@ impl Takeover {
         }
     }
 
-    /// Waits until the node has been imported from Terway, so that the agent may open a session.
-    /// Until then, the node gets no ENI and no CNI configuration. Returns at once if Berth has
-    /// already created pod interfaces here, because those pods need the session.
+    /// Waits until the servers have imported this node from Terway, so that the agent may open a
+    /// session. Until then, the node gets no cloud network interface (ENI) and no CNI
+    /// configuration.
+    ///
+    /// Returns at once if Berth has already created pod interfaces here, because those pods need
+    /// the session.
     pub async fn wait_for_import(&mut self) {
         while self.is_installed() && !self.parts.pods.has_made_links() {
             let obstacle = match self.report().await {
@@ -126,11 +130,11 @@ impl Takeover {
         outcome
     }
 
-    /// Reports Terway's remaining pods to the leader. Returns them, together with the leader's
-    /// reason for not allowing a session yet, which is empty if there is none.
+    /// Reports Terway's remaining pods to the leader, and returns them. Also returns the leader's
+    /// reason why this node may not open a session yet. That string is empty if it may.
     async fn report(&mut self) -> Outcome<(Found, String)> {
-        // Count Terway's daemon as stopped only after two checks in a row, because its plugin may
-        // still be finishing an ADD that the daemon answered.
+        // Count Terway's daemon as stopped only if two checks in a row find it stopped. Just after
+        // the daemon stops, Terway's CNI plugin may still be finishing an ADD.
         let is_running = self.is_running().await;
         let is_running = std::mem::replace(&mut self.was_running, is_running) || is_running;
         let root = self.root.clone().unwrap_or_default();
@@ -179,8 +183,9 @@ impl Takeover {
         else {
             return Ok(());
         };
-        // Send what the servers treat as a repeated ADD, so that they return the pod's ENI details.
-        // Its start time is 0, so any DEL takes precedence over it.
+        // Send an ADD for the imported pod. The servers treat it as a repeat, and so return the
+        // pod's existing allocation with its ENI details. The ADD's start time is 0, so any DEL
+        // takes precedence over it.
         let repeat = AllocateRequest {
             attachment: Some((&key).into()),
             pod: Some(pod.identity.clone()),

@@ -46,27 +46,29 @@ pub trait Handler {
     /// Returns true if this update is the last one of a batch.
     fn is_synced(update: &Self::Update) -> bool;
 
-    /// Returns how old the server's data was when it sent this update. `None` is treated as 0.
+    /// Returns how old the server's own data was when it sent this update. `None` is treated as an
+    /// age of 0.
     fn age_ms(_: &Self::Update) -> Option<u64> {
         None
     }
 
-    /// Returns the ledger revision of this update, or 0 if the stream's data does not come from the
-    /// ledger.
+    /// Returns the revision of the servers' database (the ledger) that this update reflects.
+    /// Returns 0 if the stream's data comes from elsewhere.
     fn revision(_: &Self::Update) -> u64 {
         0
     }
 
-    /// Called when the node has switched to a different ledger, as after a restore. The next stream
-    /// cannot resume from the previous position.
+    /// Called when the node has switched to a different copy of the servers' database (the ledger),
+    /// as after a restore from a backup. The next stream cannot resume from the previous position.
     fn switched(&self) {}
 
     /// Applies a batch of updates to the kernel.
     async fn apply(&self, updates: Batch<Self::Update>) -> Result<(), JoinError>;
 
-    /// Called after a batch has been applied. It receives the times at which the server sent the
-    /// batch and at which the data was last confirmed at its source. The latter is `None` if the
-    /// server has no source.
+    /// Called after a batch of updates has been applied. The arguments are:
+    /// - the time at which the server sent the batch,
+    /// - the time at which the data's source, such as the Kubernetes API server, last confirmed the
+    ///   data. `None` if the server has no source.
     fn confirmed(&self, _sent_at_ms: u64, _confirmed_at_ms: Option<u64>) {}
 
     /// Called when the stream has ended or could not be opened.

@@ -1,9 +1,9 @@
-//! Parses the CA file, including its certificate revocation lists (CRLs), and checks a peer's
-//! certificate against it for as long as the connection lasts.
+//! Parses the CA file, including its certificate revocation lists (CRLs). Checks a peer's
+//! certificate against that file for as long as the connection lasts.
 //!
-//! The CRLs are not passed to rustls, because it rejects version 1 CRLs, which `openssl ca -gencrl`
-//! writes by default. Their signatures are not checked, because anyone who can write the CA file
-//! already controls what is trusted.
+//! We check the CRLs ourselves instead of passing them to rustls. rustls rejects version 1 CRLs,
+//! which `openssl ca -gencrl` writes by default. We do not verify a CRL's signature, because anyone
+//! who can write the CA file already controls what is trusted.
 
 use std::collections::BTreeMap;
 
@@ -96,9 +96,10 @@ impl Authorities {
         !self.revoked.is_empty() && chain.into_iter().filter_map(parse).any(is_listed)
     }
 
-    /// Returns the reason why a certificate that was valid under the CA file `before` is not valid
-    /// under this one, or `None` if it still is. This runs for every open connection, so signatures
-    /// are checked only if a CA was removed.
+    /// Checks a peer's certificate again after the CA file has changed from `before` to `self`.
+    /// Returns the reason why the certificate is no longer valid, or `None` if it still is.
+    ///
+    /// This runs for every open connection, so it verifies signatures only if a CA was removed.
     pub(crate) fn rejects(&self, peer: &PeerCertificate, before: &Self) -> Option<&'static str> {
         if self.revokes(&peer.chain) {
             return Some("its certificate is revoked by the CA's CRL");
@@ -165,8 +166,8 @@ fn name(certificate: &X509Certificate<'_>) -> String {
     uri(certificate).map_or_else(|| certificate.subject().to_string(), last_two_parts)
 }
 
-/// Returns the role and name in the first certificate of a PEM file, as the servers read them: from
-/// the URI name, or else from the common name.
+/// Returns the role and name, such as "admin/eve", from the first certificate in a PEM file. Like
+/// the servers, we take them from the certificate's URI name, or else from its common name.
 pub(crate) fn role_and_name(pem: &[u8]) -> Option<String> {
     let der = CertificateDer::pem_slice_iter(pem).next()?.ok()?;
     let certificate = parse(&der)?;

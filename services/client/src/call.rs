@@ -308,8 +308,8 @@ where
         })
     }
 
-    /// Returns the index in `routes` of the leader that a server named, and adds it if it is new.
-    /// Returns `None` if the hint must not be followed.
+    /// Follows a server's hint about who the leader is. Returns the leader's index in `routes`, and
+    /// adds the leader to `routes` if it is new. Returns `None` if the hint must not be followed.
     fn follow(&mut self, from: usize, leader: &str) -> Option<usize> {
         let route = self.client.hinted(&self.routes[from], leader)?;
         let known = self

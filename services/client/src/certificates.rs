@@ -36,8 +36,9 @@ const RENEW_EVERY: Duration = Duration::from_secs(5);
 const CLOCK_EVERY: Duration = Duration::from_secs(60);
 /// The interval between log warnings about a certificate that is not being renewed.
 const REMIND_EVERY: Duration = Duration::from_secs(3_600);
-/// Warnings start when less than one in this many parts of a certificate's lifetime remains.
-/// Automatic renewal happens within the last third, so by then it has failed.
+/// Controls when we warn that our certificate is about to expire. With the value 10, warnings start
+/// when a tenth of its lifetime remains. Automatic renewal starts when a third remains, so by then
+/// it has failed.
 const REMINDED_SHARE: i64 = 10;
 
 /// The names of a client's options for the CA, certificate and key files, as shown in error
@@ -92,9 +93,11 @@ pub struct Pem {
 // === impl Certificates ===
 
 impl Certificates {
-    /// Reads and validates the TLS files. `options` has the names of the CA, certificate and key
-    /// options, which errors mention along with the file. If the key does not match the
-    /// certificate, this retries for up to three seconds, because a renewal may be replacing them.
+    /// Reads and validates the TLS files. `options` has the names of the options for the CA, the
+    /// certificate and the key. An error names both the option and the file.
+    ///
+    /// If the key does not match the certificate, a renewal may be replacing the two files. We then
+    /// retry for up to three seconds.
     pub fn read(files: TlsFiles, options: [&'static str; 3]) -> Result<Self, Error> {
         Self::read_pausing(files, options, std::thread::sleep)
     }
@@ -135,9 +138,9 @@ impl Certificates {
         Arc::clone(&state.pem)
     }
 
-    /// Waits until a peer's certificate stops being valid, and returns the reason: it has expired,
-    /// was revoked by a CRL, or its CA was removed. `before` is the CA file under which it was
-    /// accepted.
+    /// Waits until a peer's certificate stops being valid, and returns the reason. The certificate
+    /// may expire, a CRL may revoke it, or its CA may be removed. `before` is the content of the CA
+    /// file at the time when the certificate was accepted.
     pub async fn until_invalid(
         &self,
         peer: &PeerCertificate,
@@ -358,8 +361,8 @@ impl Pem {
         Some(Duration::from_secs(left))
     }
 
-    /// Returns the subject and the expiry time (in Unix seconds) of the CA in our chain that
-    /// expires first. Returns `None` if we have no certificate.
+    /// Finds the CA in our certificate chain that expires first, and returns its subject and its
+    /// expiry time in Unix seconds. Returns `None` if we have no certificate.
     pub fn authority_end(&self) -> Option<(String, u64)> {
         let own = certificates(&self.identity.as_ref()?.0).ok()?;
         let trusted = certificates(&self.authority).ok()?;
@@ -413,8 +416,8 @@ impl Pem {
         }
     }
 
-    /// Returns the new certificates, unless ours is outside its validity period while the old one
-    /// is still valid.
+    /// Decides whether to switch from the `old` certificates to these newly loaded ones. Fails if
+    /// our new certificate is expired or not yet valid, while the old one is still valid.
     fn unless_worse(self, old: &Self) -> Result<Self, String> {
         match self.check_time() {
             Err(reason) if old.check_time().is_ok() => Err(reason),

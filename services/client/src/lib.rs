@@ -1,9 +1,12 @@
-//! The Rust client for Berth's gRPC API. It handles endpoints, leader hints, deadlines and retries.
+//! The Rust client for Berth's gRPC API. It handles endpoints, deadlines and retries, and follows a
+//! server's hint to the current leader.
 //!
-//! The client knows nothing of addresses, CNI or Kubernetes. It inspects a refusal only to decide
-//! whether a retry can help. It is linked into the CNI plugin, which starts for every pod, so it
-//! starts no thread, reads only the files that it is given, and connects only on the first call.
-//! `OVERVIEW.md` explains how a call is retried.
+//! The client knows nothing of addresses, CNI or Kubernetes. When a server refuses a request, the
+//! client looks at the reason only to decide whether a retry can help.
+//!
+//! It is linked into the CNI plugin, which starts anew for every pod, so it must start fast. It
+//! therefore starts no thread, reads only the files that it is given, and connects only on the
+//! first call. `OVERVIEW.md` explains how a call is retried.
 
 // Require documentation, because third-party CNI plugins may use this crate.
 #![warn(missing_docs)]

@@ -60,8 +60,8 @@ pub fn find(root: &Path) -> io::Result<Found> {
     let mut files = Vec::from_iter(
         files.filter(|file| file.file_name().to_string_lossy().starts_with("terway")),
     );
-    // Process the newest files first, so that an address goes to its latest pod. A sandbox that
-    // ended without a DEL leaves its file behind.
+    // Process the newest files first. A sandbox that ended without a DEL leaves its file behind, so
+    // several files may list the same address. The newest one belongs to the pod that has it now.
     files.sort_by_cached_key(|file| file.metadata().and_then(|found| found.modified()).ok());
     let mut pods = Vec::new();
     for file in files.iter().rev() {
@@ -77,9 +77,11 @@ pub fn find(root: &Path) -> io::Result<Found> {
     Ok(Found { pods, others })
 }
 
-/// Returns true if Terway uses eBPF on this node. A missing file means that it does not, but any
-/// other read error is returned, because adopting a veth that has Cilium's programs would
-/// disconnect its pod.
+/// Returns true if Terway uses eBPF on this node, according to its capabilities file. A missing
+/// file means that it does not.
+///
+/// Any other read error is returned, because a wrong guess would be harmful. Taking over a veth
+/// that has Cilium's eBPF programs would disconnect its pod.
 fn has_ebpf(capabilities: &Path) -> io::Result<bool> {
     match fs::read_to_string(capabilities) {
         Ok(text) => Ok(text

@@ -10,8 +10,8 @@ use crate::mutex::Mutex;
 /// The maximum age at which streamed data still counts as current. In a healthy cluster, the age
 /// stays below half of this.
 pub const CURRENT_FOR_MS: u64 = 25_000;
-/// The age at which outdated data is reported as a problem. It is longer than a leader election, a
-/// server's restart, or the expiry of a dead operator's Lease.
+/// The age at which outdated data is reported as a problem. It is long enough to ride out a leader
+/// election or a server's restart. It also leaves time for a dead operator's Lease to expire.
 const PROBLEM_AFTER_MS: u64 = 40_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -83,8 +83,9 @@ impl Streams {
 }
 
 impl Status {
-    /// Returns the time since the data was last confirmed at its source, or else since the node
-    /// began following the stream. Returns `None` if the node does not follow it.
+    /// Returns the age of the stream's data, which is the time since its source last confirmed it.
+    /// If it was never confirmed, the age counts from when the node began following the stream.
+    /// Returns `None` if the node does not follow this stream.
     pub fn age_ms(&self) -> Option<u64> {
         self.0.lock().age_ms(boot_time_ms())
     }
@@ -108,16 +109,19 @@ impl Status {
         self.0.lock().is_open = true;
     }
 
-    /// Records that a batch has been applied. The confirmation time never moves back, so a new
-    /// leader without data from Kubernetes does not make the node's data look older.
+    /// Records that a batch of updates has been applied. `at_ms` is the time at which the data's
+    /// source last confirmed it.
+    ///
+    /// The stored time never moves back. A new leader may have no data from Kubernetes yet, and
+    /// that must not make the node's data look older.
     pub(super) fn confirm(&self, at_ms: Option<u64>) {
         let mut state = self.0.lock();
         state.confirmed_at_ms = state.confirmed_at_ms.max(at_ms);
         state.error = None;
     }
 
-    /// Records why the stream ended. Returns the previous reason, or `None` if a stream has
-    /// delivered a batch since then.
+    /// Records why the stream ended, and returns the reason that was recorded before. Returns
+    /// `None` if a stream has delivered a batch since that earlier failure.
     pub(super) fn interrupt(&self, reason: String) -> Option<String> {
         let mut state = self.0.lock();
         state.is_open = false;

@@ -19,11 +19,12 @@ const SILENT_AT_MOST: Duration = Duration::from_secs(35);
 /// The maximum number of queued updates that are read at once, and so applied to the kernel
 /// together.
 const UPDATES_AT_ONCE: usize = 256;
-/// A pause between reads longer than this means that updates may have waited in a buffer, for
-/// example while the agent was frozen. Updates with an age normally arrive at least every 3 s.
+/// If two reads from the stream are further apart than this, the updates may have been waiting in a
+/// buffer, for example while the agent was frozen. Streams that report the age of their data
+/// normally send an update at least every 3 s.
 const GAP_MS: u64 = 5_000;
-/// For this long after a long pause, updates are assumed to come from the buffer, and so to have
-/// been sent before the pause.
+/// After a long pause in reading the stream, the next updates may be old ones from a buffer. For
+/// this long, we assume that they were sent before the pause.
 const BUFFERS_DRAIN_MS: u64 = 1_000;
 
 pub struct Updates<H: Handler> {
@@ -46,7 +47,8 @@ struct Received<T> {
 /// A sequence of updates that ends with one marked `synced`, and so is safe to apply.
 pub struct Batch<T>(Vec<Received<T>>);
 
-/// Estimates when updates were sent, to convert their age into a time on this node's clock.
+/// Estimates when each update was sent. An update carries the age of its data, and we need the send
+/// time to convert that age into a time on this node's clock.
 pub struct Arrivals {
     read_at_ms: u64,
     /// The estimated time (in ms since boot) at which the most recently read updates were sent.
@@ -129,8 +131,9 @@ impl Arrivals {
         self.read_at_ms = now_ms;
     }
 
-    /// Returns the time (in ms since boot) at which the data just read was last confirmed at its
-    /// source. Returns `None` if that was before the boot, or never.
+    /// Returns the time (in ms since boot) at which the source last confirmed the data that was
+    /// just read. `age_ms` is the age that the update reports. Returns `None` if the data was never
+    /// confirmed, or only before this node booted.
     pub fn confirmed_at_ms(&self, age_ms: Option<u64>) -> Option<u64> {
         match age_ms {
             Some(age_ms) => self.sent_at_ms.checked_sub(age_ms),

@@ -8,18 +8,21 @@ use tokio::time::Instant;
 
 use crate::random::jittered;
 
-/// How long to wait for a connection before also dialling the next endpoint. Connecting within a
-/// data centre never takes longer.
+/// How long to wait for a connection before also trying the next endpoint. Within a data centre,
+/// connecting to a healthy server takes less than this.
 const CONNECT_HEDGE: Duration = Duration::from_millis(150);
-/// How long to wait for a response before also asking another server, in case the first is frozen.
-/// Only a request that waits for an address takes longer. It is then repeated about once a second,
-/// and leader hints point back to the same server.
+/// How long to wait for a response before also asking another server, in case the first one is
+/// frozen.
+///
+/// A healthy server takes longer only if the request has to wait for an address. We then ask the
+/// other servers about once a second, and they just name the first server as the leader.
 const ANSWER_HEDGE: Duration = Duration::from_secs(1);
 /// The first pause after all endpoints have failed. It doubles each time, because the cause may be
 /// an election, which takes about a second.
 const BACKOFF_FIRST: Duration = Duration::from_millis(50);
-/// The longest pause after all endpoints have failed. With a longer one, a caller would keep
-/// sleeping after the election has finished. Asking for the leader again is cheap.
+/// The longest pause after all endpoints have failed. It is short, so that a caller does not keep
+/// sleeping after a leader election has finished. Frequent retries are fine, because asking for the
+/// leader is cheap.
 const BACKOFF_MOST: Duration = Duration::from_millis(250);
 /// The maximum number of leader hints to follow in a row. More than that means that the servers are
 /// pointing at each other in a loop.

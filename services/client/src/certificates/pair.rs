@@ -13,8 +13,9 @@ use crate::Error;
 
 /// The pause between attempts to read a matching certificate and key.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The maximum number of pauses, which add up to three seconds. That is enough for a renewal on a
-/// slow disk, and is also how long it takes to report a wrong key.
+/// How many times to pause while waiting for the certificate and the key to match. The pauses add
+/// up to three seconds, which is enough for a renewal on a slow disk. A key that is really wrong is
+/// therefore reported only after three seconds.
 const PAUSES_MAX: usize = 150;
 
 /// The reason why a set of TLS files cannot be used.
