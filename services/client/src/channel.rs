@@ -35,8 +35,8 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// The HTTP/2 flow control window that all streams of a connection share.
 const CONNECTION_WINDOW_BYTES: u32 = 5 << 20;
-/// The maximum HTTP/2 frame size. The server makes two system calls per frame, so a message of a
-/// snapshot should fit into one.
+/// The maximum HTTP/2 frame size. The server makes two system calls per frame, so this is large
+/// enough for even a big streamed message to fit into one frame.
 const FRAME_BYTES: u32 = 128 << 10;
 /// The assumed limit on concurrent streams, until the server has sent its own (RFC 9113 §6.5.2).
 const FIRST_STREAMS: usize = 100;
@@ -149,9 +149,11 @@ impl Channel {
         Self::connect_by(&HostsFile::default(), endpoint, pem, None).await
     }
 
-    /// Connects like `connect`, but first tries the addresses that the hosts file lists for the
-    /// endpoint's host. If `files` is given, the connection is closed once the server's certificate
-    /// is no longer valid under them.
+    /// Connects like `connect`, but first tries the addresses that `hosts` lists for the endpoint's
+    /// host name.
+    ///
+    /// `files` gives access to the current CA file. If it is set, the connection is closed as soon
+    /// as the server's certificate is no longer valid.
     pub(crate) async fn connect_by(
         hosts: &HostsFile,
         endpoint: &str,
@@ -230,8 +232,10 @@ impl Channel {
         ))
     }
 
-    /// Starts a request on a new HTTP/2 stream. It consumes a clone of the channel, because `h2`
-    /// lets each handle queue only one request beyond the server's stream limit.
+    /// Starts a request on a new HTTP/2 stream.
+    ///
+    /// This takes `self` by value, so each request needs its own clone of the channel. When the
+    /// server's limit on streams is reached, `h2` lets each handle queue only one more request.
     fn open(
         mut self,
         path: Option<PathAndQuery>,
@@ -297,9 +301,9 @@ impl tonic::codegen::Service<http::Request<Body>> for Channel {
             let (response, stream) = opened?;
             let mut sending = Box::pin(send_body(body, stream));
             let mut response = std::pin::pin!(response);
-            // Send the request's body while waiting for the response. Cancelling the call before
-            // the response also stops the body. After the response, the body continues in a
-            // background task.
+            // Send the request's body while waiting for the response. If the call is cancelled
+            // before the response arrives, the body is dropped too. Once the response has arrived,
+            // a background task sends the rest of the body.
             let response = tokio::select! {
                 biased;
                 _ = &mut sending => response.await,

@@ -14,8 +14,9 @@ use crate::ledger::LedgerTracker;
 use crate::route::Route;
 use crate::{Certificates, Error, HostsFile, Options};
 
-/// The maximum number of remembered endpoints that came from leader hints rather than from the
-/// configuration. A cluster has at most five servers.
+/// A server that is not the leader replies with the leader's endpoint. This is the maximum number
+/// of such endpoints to remember, in addition to the configured ones. A cluster has at most five
+/// servers.
 const HINTED_ROUTES_MAX: usize = 8;
 /// The upper limit for a call's timeout. It is longer than anyone would wait, and small enough that
 /// computing the deadline cannot overflow.
@@ -150,8 +151,9 @@ impl Client {
         }
     }
 
-    /// Returns a client that sends its node's position in the ledger with each call. Only servers
-    /// whose ledger continues from that position accept the calls.
+    /// Returns a client that tells the servers, with each call, how much of their database (the
+    /// ledger) this node has seen. A server accepts the call only if its own ledger includes all of
+    /// that.
     pub fn tracking(self, tracker: Arc<dyn LedgerTracker>) -> Self {
         Self {
             tracker: Some(tracker),
@@ -221,8 +223,8 @@ impl Client {
             .collect()
     }
 
-    /// Returns the route to the leader that the server `from` named. Returns `None` if the hint
-    /// must not be followed.
+    /// Returns the route to `endpoint`, which the server `from` has named as the leader. Returns
+    /// `None` if the client must not follow that hint.
     pub(crate) fn hinted(&self, from: &Route, endpoint: &str) -> Option<Arc<Route>> {
         if self.pinned.is_some() || !from.may_lead_to(endpoint) {
             return None;

@@ -1,5 +1,6 @@
-//! Converts between the two encodings of a refusal in `grpc-status-details-bin`: the standard
-//! `google.rpc.Status`, and the bare `Refusal` that already released clients expect.
+//! Encodes and decodes Berth's error details (a `Refusal`) in the gRPC header
+//! `grpc-status-details-bin`. There are two encodings. The standard one wraps the `Refusal` in a
+//! `google.rpc.Status`. Clients from earlier releases expect the bare `Refusal` instead.
 
 use berth_proto::v1::{Refusal, RefusalCode};
 use prost::Message;
@@ -27,8 +28,9 @@ struct Any {
     value: Vec<u8>,
 }
 
-/// Wraps the bare `Refusal` in a status's details into the standard `google.rpc.Status`. A status
-/// without details is returned unchanged.
+/// Converts a status to gRPC's standard format for error details. The input's details must be a
+/// bare `Refusal`, which this wraps in a `google.rpc.Status`. A status without details is returned
+/// unchanged.
 pub fn standard(status: Status) -> Status {
     if status.details().is_empty() {
         return status;
@@ -48,13 +50,16 @@ pub fn standard(status: Status) -> Status {
     )
 }
 
-/// Extracts Berth's refusal from a gRPC status, or returns `None` if it has none. Both encodings
-/// are accepted, because the server chooses one by our user agent, which a proxy may have replaced.
+/// Extracts Berth's error details (a `Refusal`) from a gRPC status, or returns `None` if it has
+/// none.
+///
+/// Accepts both a bare `Refusal` and one that is wrapped in a `google.rpc.Status`. The server
+/// chooses the encoding based on our user agent, but a proxy may have replaced that header.
 pub fn refusal(status: &Status) -> Option<Refusal> {
     let details = RpcStatus::decode(status.details()).unwrap_or_default();
     let wrapped = details.details.iter().find(|any| any.type_url == TYPE_URL);
     let refusal = Refusal::decode(wrapped.map_or(status.details(), |any| &any.value)).ok()?;
-    // Accept an unknown code, which may come from a newer server. Without any code, the bytes are
-    // not from Berth.
+    // Accept a code that we do not know, because it may come from a newer server. But if the code
+    // is missing altogether, the details did not come from Berth.
     (refusal.code != RefusalCode::Unspecified as i32).then_some(refusal)
 }

@@ -52,8 +52,8 @@ pub enum Error {
         /// How the connection failed.
         reason: String,
     },
-    /// The server returned a gRPC error that is not one of Berth's refusals. It may not be a Berth
-    /// server or may run another version, or the message was too large.
+    /// The server returned a gRPC error without Berth's error details. Possible causes are that it
+    /// is not a Berth server, that it runs another version, or that the message was too large.
     #[error("{endpoint} returned the gRPC error {code:?}: {message}")]
     Protocol {
         /// The endpoint that returned the error.

@@ -1,5 +1,8 @@
-//! Reports Kubernetes state (facts) to the leader, as the operator does. It keeps the full list of
-//! facts, streams the changes, and automatically starts a new stream when the old one breaks.
+//! Reports the state of Kubernetes objects to the servers' leader, as the operator does. The report
+//! on one object is called a fact.
+//!
+//! This module keeps the full list of facts, and streams changes to the leader. If the stream
+//! breaks, it automatically starts a new one.
 
 mod age;
 mod list;
@@ -23,8 +26,9 @@ use list::{LeftOut, List, Reporting, Told, report};
 
 /// The interval between heartbeats. The server requires one at least every 30 s.
 const HEARTBEAT: Duration = Duration::from_secs(10);
-/// The heartbeat interval for a source that reports how old its data is. It is shorter, because the
-/// data ages while a heartbeat is waiting.
+/// The heartbeat interval if the heartbeats also report when the API server last confirmed our
+/// data. It is short, because the leader sees that data grow older until the next heartbeat
+/// arrives.
 const AGE_HEARTBEAT: Duration = Duration::from_secs(2);
 /// The first pause before reopening the stream. It doubles while streams keep ending quickly, so a
 /// server that refuses them is called less and less often.
@@ -32,24 +36,26 @@ const REOPEN_AFTER: Duration = Duration::from_millis(200);
 /// The longest pause before reopening the stream. It limits how long it takes to notice that a
 /// problem has been fixed.
 const REOPEN_MOST: Duration = Duration::from_secs(10);
-/// How long a stream runs if it omits kinds of objects that an older leader did not support. The
-/// next stream offers them again, because an upgraded server may have become the leader.
+/// If the leader is too old to support some kinds of objects, we open a stream without them. That
+/// stream is closed after this time. The next stream tries all kinds again, because an upgraded
+/// server may have become the leader.
 const OFFER_ALL_EVERY: Duration = Duration::from_secs(60);
 
-/// The number of low bits in a stream's epoch that count one source's streams. The bits above them
-/// hold the fencing token.
+/// Each stream has a 64-bit epoch, and a newer stream has a higher one. This many low bits count
+/// the streams of one reporting program. The bits above them hold that program's fencing token.
 const STREAM_BITS: u32 = 32;
 
 /// The settings of a program that reports Kubernetes state (facts) to the servers.
 /// [`FactsSource::start`] begins the reporting.
 #[derive(Clone, Debug)]
 pub struct FactsSource {
-    /// The name of the Kubernetes cluster that is reported. A cluster has only one source at a
-    /// time.
+    /// The name of the Kubernetes cluster to report on. Only one program at a time can report on a
+    /// cluster.
     pub cluster: String,
     /// The name of the reporting program, such as "operator" or "loadtest".
     pub source: String,
-    /// The token that orders sources that take turns. Set by [`FactsSource::fenced`].
+    /// A number that tells the servers which reporting program is newer, if several take turns. Set
+    /// by [`FactsSource::fenced`].
     fencing_token: Option<u32>,
     reporting: Reporting,
     confirmed_at: Option<Instant>,
@@ -72,7 +78,7 @@ struct Standing {
     settled: u64,
     /// The reason why there is currently no stream, if any.
     failure: Option<Error>,
-    /// True if the servers have refused this source for good, so that no new stream is opened.
+    /// True if the servers have permanently refused our reports, so that no new stream is opened.
     is_over: bool,
 }
 
@@ -80,8 +86,9 @@ struct Standing {
 struct Feed {
     reports: mpsc::UnboundedSender<FactsReport>,
     version: u64,
-    /// The reports that the leader has not acknowledged yet, oldest first. Each is a pair of the
-    /// stream's version number and the list's change number.
+    /// The reports that the leader has not acknowledged yet, oldest first. Each entry has two
+    /// numbers: the report's version within the stream, and the number of the last change that it
+    /// includes.
     unsettled: std::collections::VecDeque<(u64, u64)>,
     told: Told,
 }
@@ -106,27 +113,29 @@ impl FactsSource {
         self
     }
 
-    /// Sets whether the list has all of the cluster's Services and EndpointSlices. If it does not,
-    /// none are sent, and nodes keep the ones they have.
+    /// Sets whether the list of reported objects includes all of the cluster's Services and
+    /// EndpointSlices. If it does not, none of them are sent, and the nodes keep the Services that
+    /// they already have.
     pub fn with_services(mut self, is_complete: bool) -> Self {
         self.reporting.has_services = is_complete;
         self
     }
 
-    /// Sets the time at which the API server last confirmed the initial list. The source must then
-    /// call [`FactsSession::confirm`] regularly, or its facts become stale.
+    /// Sets the time at which the API server last confirmed the initial list of objects. If you set
+    /// this, you must also call [`FactsSession::confirm`] regularly. Otherwise the servers will
+    /// treat the reported state as stale.
     pub fn confirmed_at(mut self, at: Instant) -> Self {
         self.confirmed_at = Some(at);
         self
     }
 
-    /// Sets a fencing token, for sources that take turns. Each must use a higher token than the
-    /// previous one. Once a newer source has begun, the servers refuse the older one's facts,
-    /// however late they arrive.
+    /// Sets a fencing token, for use when several programs take turns to report on a cluster. Each
+    /// program must use a higher token than the previous one. Once a newer program has begun, the
+    /// servers refuse the older program's reports, however late they arrive.
     ///
-    /// A source without a token ranks like one with a token of a few hundred, and among such
-    /// sources the last to start wins. Real tokens are above a thousand, so a person can report
-    /// facts by hand only once the source with a token has gone silent.
+    /// A program without a token ranks as if its token were a few hundred. Among such programs, the
+    /// last to start wins. Real tokens are above a thousand. So a person who reports by hand,
+    /// without a token, is accepted only after the program with a token has gone silent.
     pub fn fenced(self, token: u32) -> Self {
         Self {
             fencing_token: Some(token),
@@ -134,8 +143,9 @@ impl FactsSource {
         }
     }
 
-    /// Returns the lowest epoch that a new stream may use, based on the fencing token or else on
-    /// the current time.
+    /// Returns the lowest epoch that a new stream may use. The servers use epochs to tell which
+    /// stream is the newest. The value is based on the fencing token if there is one, and otherwise
+    /// on the current time.
     fn epoch_min(&self) -> u64 {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
         let now_ms = since_1970.map_or(0, |since| since.as_millis() as u64);
@@ -175,8 +185,10 @@ impl FactsSession {
         self.list.change(fact);
     }
 
-    /// Declares that every change up to the time `at` has been reported. Also declares that each
-    /// Node that is absent from the list has been missing for at least `nodes_missing_for`.
+    /// Tells the leader that every change up to the time `at` has been reported.
+    ///
+    /// Also tells it that any Node that is not in the list has been missing for at least
+    /// `nodes_missing_for`.
     pub fn confirm(&self, at: Instant, nodes_missing_for: Duration) {
         self.list.confirm(at, nodes_missing_for);
     }
@@ -214,14 +226,14 @@ impl FactsSession {
 }
 
 impl FactsSession {
-    /// Returns true if the servers have refused this source for good, so that it has stopped
-    /// retrying. [`FactsSession::settled`] returns the reason.
+    /// Returns true if the servers have permanently refused our reports, so that this session has
+    /// stopped retrying. [`FactsSession::settled`] returns the reason.
     pub fn is_over(&self) -> bool {
         self.standing.borrow().is_over
     }
 
-    /// Waits until the servers reject one of the facts as invalid, and returns their error. A
-    /// source that reports hand-written facts can use this to exit.
+    /// Waits until the servers reject one of the reported objects as invalid, and returns their
+    /// error. A program that reports hand-written objects can use this to exit with that error.
     pub async fn refused(&self) -> Error {
         let mut standing = self.standing.clone();
         let is_refused = |failure: &Error| failure.code() == RefusalCode::Invalid;
@@ -234,8 +246,9 @@ impl FactsSession {
     }
 
     /// Closes the stream cleanly, and waits at most `within` for that. The servers then forget the
-    /// facts once they are stale. If a source disappears without calling this, the servers keep
-    /// waiting for it to return.
+    /// reported objects once they have become stale.
+    ///
+    /// If the program disappears without calling this, the servers keep waiting for it to return.
     pub async fn end(mut self, within: Duration) {
         self.ending.send_replace(true);
         // Ignore a timeout or a panic. The servers then treat the source as lost.
@@ -293,8 +306,8 @@ fn is_final(failure: &Error) -> bool {
     refusal.is_some_and(|refusal| refusal.field == "begin.cluster")
 }
 
-/// Returns true if the leader is too old to support a kind of object that was sent. Such a server
-/// sees the fact as an empty report, and ends the stream.
+/// Returns true if the leader is too old to support a kind of object that we sent. Such a server
+/// cannot decode the object, so it sees an empty report and ends the stream.
 fn is_unknown_report(failure: &Error) -> bool {
     let refusal = failure.refusal();
     refusal
@@ -346,8 +359,8 @@ async fn keep(
             () = &mut offer_all, if feed.told.left_out != LeftOut::Nothing => return None,
             _ = heartbeat.tick() => {
                 let heartbeat = list.heartbeat(&clock);
-                // Send any pending changes first, so that the heartbeat does not overtake changes
-                // that it confirms.
+                // Send any pending changes first. The heartbeat confirms those changes, so it must
+                // not arrive before them.
                 feed.catch_up(list)?;
                 feed.send(Report::Heartbeat(heartbeat));
             }
@@ -417,8 +430,8 @@ impl Feed {
         drop(self.reports.unbounded_send(report));
     }
 
-    /// Records the leader's acknowledgement of a stream version. Returns the number of the last
-    /// change that it covers, if it covers any new one.
+    /// Records that the leader has acknowledged all reports up to `version`. Returns the number of
+    /// the last change in those reports, or `None` if they were all acknowledged before.
     fn acknowledged(&mut self, version: u64) -> Option<u64> {
         let mut settled = None;
         while let Some((_, change)) = self.unsettled.pop_front_if(|(sent, _)| *sent <= version) {

@@ -1,4 +1,5 @@
-//! Lets tests extend the timeouts after which a program continues without a response.
+//! Some timeouts make a program continue without the response that it was waiting for. This module
+//! lets tests extend those timeouts.
 
 use std::time::Duration;
 
@@ -6,7 +7,8 @@ use std::time::Duration;
 const IN_TESTS: Duration = Duration::from_secs(25);
 
 /// Returns the timeout `usual`, or a much longer one if `BERTH_TEST_PATIENT` is set in a debug
-/// build. Tests set that variable when they need the response even on a stalling machine.
+/// build. Tests set that variable so that a slow test machine does not make the program give up on
+/// a response.
 pub fn fail_open_limit(usual: Duration) -> Duration {
     if cfg!(debug_assertions) && std::env::var_os("BERTH_TEST_PATIENT").is_some() {
         IN_TESTS

@@ -1,6 +1,8 @@
 //! Reads a file in /etc/hosts format that gives the servers' current addresses. An endpoint can
-//! then keep its name when its server moves. The endpoint's host may also be an IP address, such as
-//! that of a Service that no proxy handles.
+//! then keep its name when its server moves.
+//!
+//! The file can also redirect an endpoint whose host is an IP address. That is useful for the
+//! cluster IP of a Service that no proxy handles.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -47,9 +49,12 @@ impl HostsFile {
         })
     }
 
-    /// Connects to `host`, trying its listed addresses first and then the host name itself
-    /// (`None`), because the file may be outdated. The attempts start shortly after one another,
-    /// and the first success wins. If all fail, returns the first attempt's error.
+    /// Connects to `host` by calling `dial`. It first tries each address that the file lists. The
+    /// file may be outdated, so it then also calls `dial(None)`, which must use the host name
+    /// itself.
+    ///
+    /// The attempts start shortly after one another, and the first success wins. If all fail,
+    /// returns the first attempt's error.
     ///
     /// `dial` should include the TLS handshake, because an outdated address may now belong to
     /// another server.

@@ -194,8 +194,8 @@ impl Heard {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until the connection is dead: the other side has been silent for `interval`, and then
-    /// for `patience` after a ping.
+    /// Returns when the connection is dead. If the other side has been silent for `interval`, this
+    /// sends a ping. The connection counts as dead if nothing arrives within `patience` after that.
     pub async fn gone(self, pings: Option<PingPong>, interval: Duration, patience: Duration) {
         let Some(mut pings) = pings else {
             return std::future::pending().await;

@@ -1,5 +1,6 @@
-//! Sends an agent's [`LedgerPosition`] to the servers in a header of each call, and reads the
-//! servers' position from the response.
+//! Sends a [`LedgerPosition`] in a header of each call, and reads the servers' own position from
+//! the response. The position says how much of the servers' database (the ledger) the caller has
+//! seen.
 
 use berth_proto::v1::LedgerPosition;
 use http::HeaderMap;
@@ -7,11 +8,12 @@ use prost::Message;
 use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 
 const HEADER: &str = "berth-ledger-bin";
-/// The value of `field` in a NOT_LEADER refusal that comes from a cluster that a recovery has
-/// replaced.
+/// Marks a NOT_LEADER error that comes from a server of an obsolete cluster, which a recovery has
+/// replaced with a new one. The server puts this value into the error's `field`.
 pub const REPLACED_FIELD: &str = "ledger";
 
-/// Stores the caller's position in the ledger between calls. See [`crate::Client::tracking`].
+/// Remembers between calls how much of the servers' database (the ledger) the caller has seen. See
+/// [`crate::Client::tracking`].
 pub trait LedgerTracker: Send + Sync {
     /// Returns the ledger position to send with the next attempt.
     fn position(&self) -> LedgerPosition;
@@ -20,8 +22,8 @@ pub trait LedgerTracker: Send + Sync {
     /// caller. `None` if the server is too old to send one.
     fn answered(&self, position: Option<LedgerPosition>);
 
-    /// Called when a server turns out to belong to a cluster that a recovery has replaced. The
-    /// client then tries the other servers.
+    /// Called when a server turns out to belong to an obsolete cluster, which a recovery has
+    /// replaced with a new one. The client then tries the other servers.
     fn met_replaced(&self, endpoint: &str, message: &str);
 }
 

@@ -4,8 +4,11 @@
 use berth_proto::v1::FactsAck;
 use tokio::time::Instant;
 
-/// The leader's clock reading from its last acknowledgement, and the local time at which that
-/// arrived. A network delay can only make the reported state seem older than it is.
+/// Relates the leader's clock to ours. It holds the leader's time from its last acknowledgement,
+/// and our own time when that acknowledgement arrived.
+///
+/// A network delay makes this inexact, but only in the safe direction: the reported state seems
+/// older than it is.
 #[derive(Default)]
 pub(super) struct LeaderClock(Option<(u64, Instant)>);
 

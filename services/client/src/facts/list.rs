@@ -44,8 +44,10 @@ pub(super) enum LeftOut {
     ServicesAndPolicies,
 }
 
-/// The key prefix of Services. The prefixes of the newest kinds sort first, so that a server that
-/// does not support them refuses the list at its very start.
+/// The prefix of the keys under which Services are stored in the list. It makes them sort first.
+///
+/// The kinds of objects that Berth added most recently are sent first. An older server that does
+/// not support them then refuses the list at its very start.
 const SERVICE_KIND: &str = "+";
 const POLICY_KIND: &str = "0";
 
@@ -99,9 +101,9 @@ impl Facts {
             // Compare the decoded facts, because a protobuf map has no fixed order and so its bytes
             // may differ.
             Some(sent) => !gone && report(sent, 0).report.as_ref() == Some(fact),
-            // Skip the deletion of an unlisted Service or EndpointSlice, because those that nodes
-            // do not handle are reported as deleted on every change. Other deletions, such as a
-            // Node's, are sent even if the object is not listed.
+            // The object is not in the list. If it is a deleted Service or EndpointSlice, skip it.
+            // Those that nodes do not handle are reported as deleted on every change, which would
+            // cause needless traffic. For other kinds, such as Nodes, a deletion is always sent.
             None => gone && key.0.starts_with(SERVICE_KIND),
         }
     }
@@ -278,8 +280,11 @@ impl List {
         Some(fresh)
     }
 
-    /// Records that the stream has ended, and returns the kinds that the next stream must omit. An
-    /// old leader does not report which kind it lacks, so the newest kind is omitted first.
+    /// Records that the stream has ended, and returns the kinds of objects that the next stream
+    /// must omit.
+    ///
+    /// A leader that is too old does not say which kind it lacks. So we first omit the newest kind,
+    /// Services. If that stream fails too, we also omit NetworkPolicies.
     pub(super) fn ended(&self, is_leader_old: bool) -> LeftOut {
         let mut state = self.state();
         state.left_out = match state.left_out {
