@@ -21,8 +21,8 @@ use crate::setup::{self, Keep, Prepared, Wanted, failed};
 use crate::target;
 use crate::{Cluster, Error};
 
-/// The number of concurrent clients. Each client has only one ADD in flight, so a delay shows up in
-/// full in that ADD's latency.
+/// The number of concurrent clients. Each client has one ADD in flight and is timed separately, so
+/// the wait of one client does not hide the wait of another.
 const CALLERS: usize = 4;
 /// The pause between two ADDs of one client. It limits the resolution of the measurement.
 const PAUSE: Duration = Duration::from_millis(2);
