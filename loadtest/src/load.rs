@@ -1,9 +1,10 @@
 //! Generates load on a target, in a closed loop or an open loop.
 //!
-//! A closed loop keeps a fixed number of requests in flight, and shows the highest throughput. In
-//! an open loop, requests arrive on a schedule that ignores the answers, and each is timed from
-//! when it was due. That shows the latency that callers experience, and does not hide a slow
-//! server's pauses (coordinated omission).
+//! A closed loop keeps a fixed number of requests in flight, and shows the highest throughput.
+//!
+//! An open loop sends requests on a schedule, without waiting for answers, and times each one from
+//! when it was due. This shows the latency that callers experience. A closed loop would understate
+//! it, because it sends fewer requests while the server stalls (coordinated omission).
 //!
 //! A signal stops either loop immediately, and the results so far are kept.
 
@@ -52,8 +53,8 @@ struct Shared<T> {
     until: Instant,
 }
 
-/// Runs a closed loop that keeps `in_flight` requests in flight. `next` numbers the requests across
-/// rounds. `measuring` is called when the warm-up ends.
+/// Runs a closed loop that keeps `in_flight` requests in flight. `next` holds the number of the
+/// next request, and is shared across rounds. `measuring` is called when the warm-up ends.
 pub(crate) async fn closed<T: Target>(
     target: T,
     in_flight: u32,

@@ -35,8 +35,8 @@ pub struct Plan {
     pub cluster: Cluster,
     /// The CA that signs the simulated nodes' certificates. It is needed only for https endpoints.
     pub authority: Option<Authority>,
-    /// The number of simulated nodes. Each reports a tunnel endpoint, and watches on its own
-    /// connection.
+    /// The number of simulated nodes. Each one reports a tunnel endpoint to the servers, and
+    /// watches the network state on its own connection.
     pub nodes: u32,
     /// The number of pods that get an address before any node starts watching.
     pub pods: u64,
@@ -51,11 +51,11 @@ pub struct Plan {
 /// The load on the servers during the measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Load {
-    /// 100 ADDs and DELs a second, each timed until it has reached every node
+    /// 100 ADDs and DELs per second; measures how long each change takes to reach every node
     Changes,
     /// ADDs at the highest rate that the servers sustain
     Adds,
-    /// Like adds, but with no node watching
+    /// Like adds, but without any node watching for changes
     AddsUnwatched,
 }
 
@@ -65,12 +65,13 @@ pub struct Report {
     pub nodes: u32,
     /// The number of pods that had an address at the end.
     pub pods: u64,
-    /// The name of one extra node that is registered but not simulated, so that a real agent can
-    /// use it.
+    /// The name of one extra node that is registered but not simulated. A real agent can be started
+    /// under this name.
     pub spare_node: String,
     /// The CIDR of the pods' subnet.
     pub pod_cidr: &'static str,
-    /// The time from opening the first watch until every node had received its snapshot.
+    /// The time from opening the first watch until every node had received the initial, complete
+    /// network state.
     pub snapshots_seconds: f64,
     /// The number of watch streams that ended and had to be resumed.
     pub resumed: u64,
@@ -171,8 +172,11 @@ fn main_thread_ns(server: &Watched) -> Option<u64> {
     text.split(' ').next()?.parse().ok()
 }
 
-/// Creates the subnet and nodes, and returns them with the name of the spare node. The nodes keep
-/// no warm (pre-allocated) addresses, so every ADD and DEL is a change that all nodes must receive.
+/// Creates the subnet and nodes. Also returns the name of one extra node, which is left for a real
+/// agent.
+///
+/// The nodes keep no pre-allocated addresses. So every ADD and DEL changes where an address is, and
+/// all nodes must be told.
 async fn prepare(plan: &Plan, identities: &Identities) -> Result<(Arc<Prepared>, String), Error> {
     let wanted = Wanted {
         prefix: setup::PREFIX,

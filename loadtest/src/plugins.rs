@@ -1,6 +1,6 @@
 //! Measures CNI plugins as whole processes, from `exec` to exit, as a container runtime runs them.
-//! It alternates between berth-cni and the file-based `host-local` plugin, with more and more
-//! addresses in use.
+//! It compares berth-cni with the file-based `host-local` plugin by running them in turn. The
+//! measurement is repeated with more and more addresses in use.
 
 mod call;
 mod host_local;

@@ -161,8 +161,8 @@ impl Api {
         })
     }
 
-    /// Returns a client with its own concurrency limit, so that its calls do not wait behind this
-    /// client's.
+    /// Returns a client with a separate limit on concurrent calls. Its calls therefore never have
+    /// to wait for calls made through `self`.
     pub(super) fn with_own_queue(&self) -> Self {
         Self {
             calls: Rc::new(Semaphore::new(CALLS_IN_FLIGHT)),

@@ -29,8 +29,8 @@ pub(super) struct PodDriver {
     image: String,
     timeout: Duration,
     tracker: Tracker,
-    /// Maps each kind of problem to its first message. The messages are kept for the report,
-    /// because the events that contain them are deleted with the namespace.
+    /// Maps each kind of problem to the first message about it, for the report. The messages come
+    /// from Kubernetes events, which are deleted with the namespace, so they must be saved here.
     examples: RefCell<BTreeMap<String, String>>,
 }
 
@@ -105,8 +105,8 @@ impl PodDriver {
 
     fn observe(&self, pod: &Value, is_deleted: bool) {
         self.tracker.observe(pod, is_deleted);
-        // Add a note if a container cannot run. A pod with a bad image still gets its address, but
-        // the kubelet reports the address later.
+        // Add a note to the report if a container cannot run. A pod with a bad image still gets its
+        // address, but the kubelet reports that address late, which distorts the measured time.
         for container in items(&pod["status"]["containerStatuses"]) {
             let waiting = &container["state"]["waiting"];
             let reason = string(&waiting["reason"]);
@@ -148,8 +148,8 @@ impl PodDriver {
             .api
             .create(&self.pods_path, &self.manifest(name, node))
             .await;
-        // Accept a conflict. The client retries calls that the API server was too busy for, so the
-        // pod may already exist.
+        // Treat a conflict as success. The client retries a call if the API server is busy, so an
+        // earlier attempt may already have created the pod.
         allow(CONFLICT, created).map_err(|failure| self.cause(&failure))?;
         self.tracker.confirm(name);
         let settled = state.wait_for(|state| *state != State::Waiting).await;
@@ -175,8 +175,9 @@ impl PodDriver {
         Ok(())
     }
 
-    /// Runs `work` with the pod timeout. After a timeout, the error includes the reason of the
-    /// pod's last warning event, whose message has the network plugin's error.
+    /// Runs `work`, and fails if it takes longer than the pod timeout. In that case, it looks up
+    /// the pod's last warning event, which usually contains the network plugin's error. The event's
+    /// reason is added to the returned error.
     async fn in_time(
         &self,
         name: &str,

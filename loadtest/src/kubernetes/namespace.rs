@@ -15,8 +15,9 @@ use crate::cluster::names;
 const NAMESPACES: &str = "/api/v1/namespaces";
 pub(super) const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 pub(super) const MANAGER: &str = "berth-loadtest";
-/// The namespace annotation that a live run keeps changing. `clean` only checks whether it changes,
-/// so the clocks do not need to agree.
+/// A namespace annotation that a run keeps changing, to show that it is still active.
+/// `berth-loadtest clean` only checks whether the value changes, so the clocks of the two machines
+/// do not need to agree.
 const HEARTBEAT: &str = "berth-loadtest/heartbeat";
 /// How often a run changes its namespace's heartbeat annotation.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
@@ -54,8 +55,8 @@ pub(super) async fn find(api: &Api) -> Result<Vec<(Namespace, bool)>, Error> {
     Ok(found.collect())
 }
 
-/// Maps each load test namespace to its heartbeat annotation. A namespace counts only if it has
-/// both the name prefix and the label of a load test.
+/// Returns the heartbeat annotation of each namespace that a load test created, keyed by namespace
+/// name. Such a namespace must have both the load tester's name prefix and its label.
 pub(super) fn heartbeats(namespaces: &[Value]) -> BTreeMap<String, Value> {
     let ours = namespaces.iter().filter(|one| {
         names::is_temporary(name(one)) && one["metadata"]["labels"][MANAGED_BY] == MANAGER

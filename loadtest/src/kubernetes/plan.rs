@@ -104,8 +104,8 @@ fn pod_limit(node: &Value) -> u64 {
         .unwrap_or(0)
 }
 
-/// Returns a pause image that all the nodes already have. It needs no pull, whose time would be
-/// counted as waiting for an address.
+/// Returns a pause image that all the nodes already have. Using it avoids an image pull, which
+/// would be measured as time spent waiting for an address.
 fn pause_image<'a>(nodes: &[&'a Value]) -> Option<&'a str> {
     let images = |node: &'a Value| {
         items(&node["status"]["images"])

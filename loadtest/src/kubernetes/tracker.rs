@@ -39,8 +39,8 @@ impl Tracker {
         self.0.borrow_mut().remove(pod);
     }
 
-    /// Records that an API response has shown that the pod exists. A later state that the watch has
-    /// already delivered is kept.
+    /// Records that the pod exists, because the API server has answered a request for it. If the
+    /// watch has already delivered a later state, that state is kept.
     pub(super) fn confirm(&self, pod: &str) {
         let is_requested = *self.subscribe(pod).borrow() == State::Requested;
         if is_requested {
@@ -67,8 +67,8 @@ impl Tracker {
         self.set(name(pod), state);
     }
 
-    /// Returns the pods that are known to have been created. If a list that starts now lacks one of
-    /// them, that pod was deleted.
+    /// Returns the pods that are known to have been created. Call this just before listing the
+    /// pods. Any of these pods that is missing from the list has been deleted.
     pub(super) fn created(&self) -> HashSet<String> {
         let pods = self.0.borrow();
         let created = pods

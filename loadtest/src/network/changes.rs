@@ -15,7 +15,8 @@ use crate::target::{Target, request};
 /// The number of ADDs and DELs per second whose propagation is measured.
 pub(super) const PER_SECOND: u32 = 100;
 
-/// A ledger revision, and the time at which a call was answered with it or a node received it.
+/// A ledger revision and a time. It records either when a call was answered with that revision, or
+/// when a node received that revision.
 pub(super) type Moment = (u64, Instant);
 
 /// A load target that alternately adds a new pod and deletes the oldest one, so that the number of

@@ -1,5 +1,5 @@
-//! Issues a certificate for each simulated node, because a node may only watch under its own
-//! identity.
+//! Issues a certificate for each simulated node. The servers let a node watch the network only with
+//! a certificate that carries its own name.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! Simulates nodes that each report a tunnel endpoint and watch the network state on their own
-//! connection.
+//! Simulates nodes. Each one reports a tunnel endpoint to the servers, and watches the network
+//! state on its own connection.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -24,11 +24,12 @@ use crate::setup::{self, Prepared};
 /// benchmarks, and no traffic is sent to it.
 const FIRST_ENDPOINT: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
 const VXLAN_PORT: u32 = 4789;
-/// The most nodes that connect or read their snapshot at the same time. This limits the load
-/// tester's memory use.
+/// The maximum number of nodes that connect, or download the initial network state, at the same
+/// time. This limits the load tester's memory use.
 const TOGETHER: usize = 64;
 /// The timeout for the simulated nodes' calls, and for all nodes to receive a revision. It is
-/// longer than the stream's heartbeat interval, and than all snapshots take in a healthy run.
+/// longer than the interval between heartbeats on a watch stream. It is also longer than all nodes
+/// normally need to download the initial network state.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// How often to check whether all nodes have received a revision.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -46,7 +47,8 @@ pub(super) struct Watchers {
 /// The updates that the simulated nodes have received on their watches.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// For each node, the revisions up to which it was in sync, each with its time of arrival.
+    /// For each node, the ledger revisions that it has caught up to, each with the time at which
+    /// that happened.
     pub arrivals: Vec<Vec<Moment>>,
     /// The number of pod addresses that the first node has received. Only that node decodes the
     /// addresses in the updates.
@@ -119,7 +121,8 @@ async fn report_endpoint(
 }
 
 impl Watchers {
-    /// Starts a watch for each node, and returns once every node has received its snapshot.
+    /// Starts a watch for each node, and returns once every node has received the initial network
+    /// state.
     pub async fn start(nodes: Vec<Node>) -> Result<Self, Error> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

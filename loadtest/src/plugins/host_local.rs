@@ -42,8 +42,9 @@ impl HostLocal {
         Ok(made)
     }
 
-    /// Marks addresses as allocated until `in_use` of them are. It writes the files directly, in
-    /// the format of plugins/ipam/host-local/backend/disk in containernetworking/plugins 1.1.
+    /// Marks addresses as allocated until `in_use` addresses are allocated in total. It writes the
+    /// plugin's files directly. Their format is defined by plugins/ipam/host-local/backend/disk in
+    /// containernetworking/plugins 1.1.
     pub(crate) fn fill(&mut self, in_use: u64) -> Result<(), Error> {
         assert!(in_use <= self.size, "more than there are");
         while self.in_use < in_use {

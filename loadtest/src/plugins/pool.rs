@@ -18,8 +18,8 @@ use crate::load;
 use crate::setup::{self, Keep, Node, Prepared, Wanted};
 use crate::target::BerthAdd;
 
-/// The benchmark's subnet. It has 16,384 addresses, so it is not yet full at the level of 10,000 in
-/// use.
+/// The benchmark's subnet. It has 16,384 addresses, so it still has room when the benchmark
+/// measures with 10,000 addresses in use.
 pub(crate) const CIDR: &str = "10.250.0.0/18";
 /// The total number of addresses in `CIDR`.
 const ADDRESSES: u64 = 16_384;
@@ -33,8 +33,8 @@ const NODES: u32 = 100;
 const COOLING_MS: u64 = 500;
 /// The number of concurrent ADDs while the subnet is filled to the next level.
 const IN_FLIGHT: u32 = 64;
-/// The longest wait for released addresses to become free again. It allows for slow cooling on a
-/// busy machine.
+/// The longest wait for released addresses to become free again. It is generous, because the end of
+/// their cooling period can be delayed on a busy machine.
 const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 /// How often the vSwitch's address counts are polled while waiting for them to settle.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -44,9 +44,10 @@ const DEADLINE_MS: u64 = 10_000;
 /// The benchmark's vSwitch, and the number of its addresses that are in use.
 pub(crate) struct Pool {
     prepared: Arc<Prepared>,
-    /// The nodes that the measured plugin uses, separate from those that fill the subnet. The
-    /// plugin sends this machine's boot id and the fill sends another, so on a shared node each
-    /// would look like a reboot to the other.
+    /// The nodes that the measured plugin uses. The ADDs that fill the subnet use other nodes.
+    ///
+    /// The plugin sends this machine's boot id, and those ADDs send a different one. If they shared
+    /// a node, the servers would see each change of boot id as a reboot.
     plugin_nodes: Vec<Node>,
     next: Rc<Cell<u64>>,
     size: u64,
@@ -73,8 +74,8 @@ impl Pool {
             cooling_ms: COOLING_MS,
             seed: 1,
             calls: 2 * (ADDRESSES + turns * u64::from(plan.calls)),
-            // With TLS, use the names reserved for load tests, because an administrator's
-            // certificate may send DELs only for those.
+            // With TLS, use the node names that are reserved for load tests. The plugin runs with
+            // an administrator's certificate, which may send DELs only for those nodes.
             keep: plan
                 .cluster
                 .options()
@@ -107,8 +108,8 @@ impl Pool {
     /// Allocates addresses until `in_use` of them are in use. It never releases any.
     pub(crate) async fn fill(&mut self, in_use: u64) -> Result<(), Error> {
         let more = in_use.saturating_sub(self.in_use);
-        // Open a new connection. Nothing answers the server's pings while a round runs, so an
-        // earlier connection may have been closed.
+        // Open a new connection. While a benchmark round runs, this process does not answer the
+        // server's pings, so the server may have closed an earlier connection.
         let target = BerthAdd::connect(Arc::clone(&self.prepared)).await?;
         let filled = load::counted(target, IN_FLIGHT, more, Rc::clone(&self.next)).await;
         if let Some((reason, count)) = filled.recorder.failures().into_iter().next() {

@@ -46,8 +46,8 @@ pub struct OfPlugin {
     pub failed: std::collections::BTreeMap<String, u64>,
     /// The highest peak memory among a few sample ADDs and DELs.
     pub resident_bytes: u64,
-    /// The lowest memory value that this method can measure, which is the memory of the process
-    /// that launched the plugin.
+    /// The lowest value that `resident_bytes` can have. A child's peak memory includes that of the
+    /// process that launched it, so this is the launcher's memory.
     pub resident_floor_bytes: u64,
     /// The median CPU time of a few sample ADDs.
     pub cpu_us: u64,

@@ -1,8 +1,8 @@
 //! Measures the peak memory and CPU time of one process.
 //!
-//! The kernel includes a child's memory from before its `exec`, which is its parent's memory, in
-//! the child's peak. So the measured process is started by a fresh instance of this program, which
-//! has allocated almost nothing.
+//! Until it calls `exec`, a child process has a copy of its parent's memory, and the kernel counts
+//! that toward the child's peak. So the measured process is started by a fresh instance of this
+//! program, which has allocated almost nothing.
 
 use berth_conventions::output::print;
 use std::ffi::OsString;

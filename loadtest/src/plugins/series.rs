@@ -27,7 +27,8 @@ pub(crate) trait Subject {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Series {
     pub(crate) calls: u32,
-    /// The time after which no further ADD is started, provided that at least `FEWEST` have run.
+    /// The time limit of a round. After it, no further ADD is started, unless fewer than `FEWEST`
+    /// have run.
     pub(crate) longest: Duration,
 }
 
