@@ -8,8 +8,8 @@
 //! - `berthctl-enrich` implements `berthctl enrich`.
 //! - `berthctl-import` implements `berthctl import`.
 //!
-//! This crate knows nothing of the ledger's rules, of Raft's implementation, or of how the servers
-//! store their data.
+//! This crate knows nothing of the ledger's rules or of Raft's implementation. It never opens a
+//! server's data directory, but runs `berthd` for that.
 //!
 //! The JSON documents are the API's own messages, serialized as `proto/tests/generated/json.rs`
 //! describes. A field that has been released must never be renamed.
