@@ -41,8 +41,8 @@ stored! {
         /// serves only pods that need those groups. Never set for a trunk member. See
         /// [`Eni::follows_pool`].
         pub has_own_groups: bool = 43 => (hash_own_groups),
-        /// The instance that the ENI was attached to when its node was removed from the ledger. The
-        /// ENI may still be attached there, so a cloud job may detach it.
+        /// The instance that the ENI was attached to when the ledger last had it on a node. The ENI
+        /// may still be attached there, so a cloud job may need to detach it.
         pub last_instance: Option<NodeIdentity> = 810 => (hash_last_instance),
     }
 }
