@@ -58,8 +58,8 @@ pub(super) fn may_change(
     })
 }
 
-/// Refuses to detach an ENI if a node has reported a running pod on it. This applies even if the
-/// ledger does not list any of that pod's addresses on the ENI.
+/// Refuses to detach or delete an ENI if a node has reported a running pod on it. This applies even
+/// if the ledger does not list any of that pod's addresses on the ENI.
 pub(super) fn has_no_unlisted_pod(context: &Context, eni: &Eni) -> Result<(), Refusal> {
     if context.ledger.version() < INTEGRITY || !context.ledger.has_unlisted_pod(eni) {
         return Ok(());

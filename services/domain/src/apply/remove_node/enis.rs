@@ -3,7 +3,8 @@
 //! Attached ENIs are detached. The leader later deletes those that no claim needs. ENIs that are
 //! not attached yet are deleted at once. Before cluster version 10, all ENIs were deleted at once.
 //!
-//! An ENI that is dedicated to one claim is always kept (see `kept.rs`).
+//! An ENI that is dedicated to one claim is an exception: `kept.rs` keeps it for the claim's next
+//! pod.
 
 use super::kept;
 use crate::apply::Context;
