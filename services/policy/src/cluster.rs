@@ -26,8 +26,8 @@ pub struct Namespace {
     pub policies: BTreeMap<String, Policy>,
     pub pods: BTreeMap<String, Arc<Pod>>,
     pub by_label: LabelIndex,
-    /// Maps pod names to the addresses that are bound for them. An address may belong to an earlier
-    /// or later pod with the same name as the one in `pods`.
+    /// Maps each pod name to the addresses that are assigned to a pod with that name. That pod is
+    /// not necessarily the one in `pods`. It may be an earlier or a later pod with the same name.
     pub addresses: HashMap<String, Vec<IpAddr>>,
 }
 

@@ -1,5 +1,6 @@
-//! An index of one namespace's pods by label. It lets a new peer set be computed without checking
-//! every pod, which matters because a pod's start may be waiting for that set.
+//! An index of one namespace's pods by label. With it, the pods that a new selector matches can be
+//! found without checking every pod. Speed matters here, because a pod's start may be waiting for
+//! the result.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};

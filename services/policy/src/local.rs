@@ -1,4 +1,5 @@
-//! Lets a node compute a pod's NetworkPolicy rules itself, if the leader does not know the pod yet.
+//! Lets a node compute a pod's NetworkPolicy rules itself. This is needed if the leader (the server
+//! that normally computes them) does not know the pod yet.
 
 use std::sync::Arc;
 
@@ -10,11 +11,11 @@ use crate::policy::{Direction, Policy};
 use crate::rules::Selection;
 use crate::sets::SetKey;
 
-/// Computes the rules that the leader would send for `pod`. They may refer to peer sets that the
-/// node does not have, and such sets match nothing.
+/// Computes the same NetworkPolicy rules for `pod` that the leader would send. The rules may refer
+/// to peer sets that the node does not have, and such sets match nothing.
 ///
-/// If `lookup` did not find the pod with this UID, all traffic is blocked in each direction for
-/// which its namespace has a policy.
+/// If `lookup` does not contain a pod with this UID, we cannot tell which policies select it. All
+/// traffic is then blocked in each direction for which its namespace has a policy.
 pub fn local_rules(pod: &PolicyPod, lookup: PodLookup) -> PodPolicy {
     let policies = Vec::from_iter(lookup.policies.iter().map(Policy::new));
     let is_same = |fact: &PodFact| pod.uid.is_empty() || fact.uid == pod.uid;

@@ -1,5 +1,5 @@
-//! The leader's model of one cluster's NetworkPolicies. It receives changes, works out which
-//! watching nodes they affect, and computes each node's updates on request.
+//! The model of one cluster's NetworkPolicies that the leading server keeps. The model receives
+//! changes, and works out which nodes they affect. It computes each node's updates on request.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
@@ -13,8 +13,8 @@ use crate::policy::{Direction, Policy};
 use crate::sets::Sets;
 use crate::watcher::{Edits, Watcher, WatcherId, split};
 
-/// The generation number used for an address that another IPAM plugin has assigned, and that is
-/// therefore not in the ledger.
+/// The placeholder generation number for an address that another IPAM plugin has assigned. Such an
+/// address is not in Berth's ledger, so it has no real generation number.
 const FOREIGN: u64 = u64::MAX;
 
 /// The NetworkPolicy state of one Kubernetes cluster, and the nodes that are watching it.
@@ -34,8 +34,8 @@ pub struct Model {
     removals: Vec<Removal>,
 }
 
-/// Records that an address has left a peer set. A node keeps allowing that address until the update
-/// reaches its kernel.
+/// Records that an address has left a peer set (the addresses that a policy's selector matches).
+/// Each node keeps allowing that address until the update reaches its kernel.
 #[derive(Clone, Debug)]
 pub struct Removal {
     /// The ID of the peer set.
@@ -46,7 +46,8 @@ pub struct Removal {
     pub holder: Binding,
 }
 
-/// Methods that apply changes. Each is nearly free if the model already has the same data.
+/// Methods that apply changes to the model. A call costs almost nothing if the model already has
+/// the same data.
 impl Model {
     /// Sets a namespace's labels. `None` means that the namespace is deleted or unknown.
     pub fn set_namespace(&mut self, name: &str, labels: Option<Labels>) {
@@ -133,8 +134,8 @@ impl Model {
         self.change_pod(&key, |cluster| cluster.bind(address, binding));
     }
 
-    /// Unbinds an address. Does nothing if the address has since been bound again with a different
-    /// generation.
+    /// Removes an address from its pod. Does nothing if `generation` is outdated, which means that
+    /// the address has been assigned again since.
     pub fn unbind(&mut self, address: IpAddr, generation: u64) {
         let known = self.cluster.bindings.get(&address);
         if let Some(known) = known.filter(|known| known.generation == generation) {
@@ -145,8 +146,9 @@ impl Model {
         }
     }
 
-    /// Replaces the addresses that another IPAM plugin has assigned to `pod`. They stay bound until
-    /// the pod is removed, or until the ledger binds the same address.
+    /// Sets the addresses that another IPAM plugin has assigned to `pod`, replacing any earlier
+    /// ones. The pod keeps them until it is removed, or until Berth itself assigns the same
+    /// address.
     pub fn bind_foreign(&mut self, pod: &Pod, addresses: &[IpAddr]) {
         self.unbind_foreign(&pod.key(), addresses);
         for address in addresses {
@@ -297,13 +299,13 @@ impl Model {
         }
     }
 
-    /// Makes a node receive an update even if none of its rules have changed. A CNI ADD on that
-    /// node is waiting to see the new revision.
+    /// Makes a node receive an update even if none of its rules have changed. Call this when a CNI
+    /// ADD on that node is waiting for the node's policy state to reach a new ledger revision.
     pub fn announce_revision(&mut self, node: &str) {
         self.alert(node, |watcher| watcher.awaits_revision = true);
     }
 
-    /// Returns the watchers that need an update right away, because something on their own node has
+    /// Returns the watchers that need an update right away, because something on their node has
     /// changed since the last call. A pod's start may be waiting for that update.
     pub fn take_urgent(&mut self) -> BTreeSet<WatcherId> {
         std::mem::take(&mut self.urgent)
@@ -332,8 +334,10 @@ impl Model {
         due
     }
 
-    /// Returns the updates that bring a watcher up to date, or an empty list if it already is.
-    /// `revision` is the ledger revision up to which the model has the bound addresses.
+    /// Returns the updates that bring a watcher up to date, or an empty list if it needs none.
+    ///
+    /// `revision` says how current the model's pod addresses are: they include all changes up to
+    /// that ledger revision.
     pub fn updates(&mut self, id: WatcherId, revision: u64) -> Vec<PolicyUpdate> {
         let Some(watcher) = self.watchers.get_mut(&id) else {
             return Vec::new();
@@ -375,11 +379,14 @@ impl Model {
     }
 }
 
-/// Methods that track which addresses a node may still be allowing because it has missed updates.
+/// Methods that track the addresses that have left a peer set. A node that has missed updates may
+/// still be allowing those addresses.
 impl Model {
-    /// Creates a model that records every [`Removal`] from a peer set, even for sets whose watchers
-    /// have disconnected. The caller must call [`Self::take_removals`] and
-    /// [`Self::retain_unwatched_sets`] regularly to free memory.
+    /// Creates a model that records a [`Removal`] whenever an address leaves a peer set. It keeps
+    /// doing so even after the nodes that used the set have disconnected.
+    ///
+    /// The caller must call [`Self::take_removals`] and [`Self::retain_unwatched_sets`] regularly
+    /// to free memory.
     pub fn tracking_removals() -> Self {
         let mut model = Self::default();
         model.sets.is_tracking = true;
@@ -396,8 +403,8 @@ impl Model {
         self.sets.retain_unwatched(is_needed);
     }
 
-    /// Starts maintaining the peer sets that `node` would use if it were watching, and returns
-    /// their IDs.
+    /// Starts maintaining the peer sets that `node` needs, even though that node is not watching
+    /// for updates. Returns the IDs of those sets.
     pub fn track_sets_of(&mut self, node: &str) -> Vec<u64> {
         Watcher::new(WatcherId(u64::MAX), node, true, &self.cluster)
             .into_set_ids(&self.cluster, &mut self.sets)

@@ -18,7 +18,7 @@ use crate::pod_policy::{self, Groups, PodPolicy, Rules};
 /// sets with the original until one of them changes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeState {
-    /// The ledger revision up to which the peer sets reflect the bound addresses.
+    /// How current the peer sets are. They include all address changes up to this ledger revision.
     pub revision: u64,
     /// The settings that decide how to treat a pod that is missing from `pods`.
     pub settings: NodePolicySettings,
@@ -26,8 +26,9 @@ pub struct NodeState {
     pub pods: BTreeMap<(String, String), PodPolicy>,
     /// The peer sets, keyed by the IDs that the rules refer to.
     pub sets: BTreeMap<u64, Arc<PeerSet>>,
-    /// The peer sets that the node had before a partial snapshot began. An update that resets a set
-    /// starts from this content instead of an empty set.
+    /// The peer sets that the node had before a partial snapshot began. If an update in that
+    /// snapshot resets a set, the set starts with its old members from here, instead of being
+    /// empty.
     inherited: BTreeMap<u64, Arc<PeerSet>>,
     /// The rule groups that the node has already received. Later updates can refer to them by ID
     /// without sending them again.
@@ -37,8 +38,8 @@ pub struct NodeState {
 /// A peer set: the addresses of the pods that one NetworkPolicy selector matches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerSet {
-    /// True if the set is for a named port. Each member then has its own port number, because that
-    /// can differ between pods.
+    /// True if the set is for a named port. The port's number can differ between pods, so each
+    /// member of the set then includes its own number.
     pub has_ports: bool,
     /// The addresses of the matching pods, both IPv4 and IPv6.
     pub members: BTreeSet<Member>,
@@ -49,7 +50,7 @@ pub struct PeerSet {
 pub struct Member {
     /// An address that is bound to the pod.
     pub address: IpAddr,
-    /// The pod's number for the set's named port, or 0 if the set has no ports.
+    /// The number that the named port has on this pod, or 0 if the set is not for a named port.
     pub port: u16,
 }
 
@@ -95,8 +96,8 @@ impl NodeState {
         }
     }
 
-    /// Returns this state's revision and all addresses in its peer sets. The leader uses them to
-    /// tell the node which of those addresses must no longer be allowed.
+    /// Returns this state's revision and all addresses in its peer sets. The node sends these to
+    /// the leader, which replies with the addresses that the node must stop allowing.
     pub fn held(&self) -> HeldPeers {
         let members = self.sets.values().flat_map(|set| &set.members);
         HeldPeers {
@@ -125,9 +126,11 @@ impl NodeState {
             .any(|one| one == namespace)
     }
 
-    /// Returns true if this state makes a pod's [`local_rules`](crate::local_rules) unnecessary. It
-    /// does if the node is exempt, or if it has the pod and isolates it in every direction that
-    /// those rules do.
+    /// Returns true if this state can replace the rules that the node computed itself for a pod
+    /// (see [`local_rules`](crate::local_rules)). That is so in two cases:
+    /// - The node is exempt from NetworkPolicies.
+    /// - This state has rules for the pod, and they isolate it in every direction in which `local`
+    ///   does.
     pub fn supersedes(&self, local: &PodPolicy) -> bool {
         let rules = self.rules_of(&local.pod);
         self.settings.exempt

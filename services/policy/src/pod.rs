@@ -27,8 +27,8 @@ pub struct Pod {
     pub labels: Arc<Labels>,
     /// The named ports of the pod's containers.
     pub ports: Vec<NamedPort>,
-    /// The reason why the pod could bypass a packet filter in its own network namespace, or an
-    /// empty string if it cannot.
+    /// If the pod could bypass a packet filter in its own network namespace, this says why.
+    /// Otherwise it is empty.
     pub unconfined: String,
 }
 

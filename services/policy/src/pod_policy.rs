@@ -13,8 +13,8 @@ use prost::Message;
 /// write the rules and could otherwise cause collisions.
 pub type RuleGroupId = [u8; 32];
 
-/// A group of rules that pods can share. It holds the rules of either one long policy, or all short
-/// policies that select a pod.
+/// A group of policy rules that several pods can share. A long policy gets a group of its own. All
+/// the short policies that select a pod are merged into one group.
 #[derive(Debug)]
 pub struct RuleGroup {
     /// The hash of `rules`. Groups with equal IDs have equal rules.
@@ -43,8 +43,8 @@ pub struct PodPolicy {
     /// The pod's egress rules. If this is `None`, no policy selects the pod for egress, and all
     /// outgoing traffic is allowed.
     pub egress: Option<Rules>,
-    /// The reason why the pod could bypass a packet filter in its own network namespace, or an
-    /// empty string if it cannot.
+    /// If the pod could bypass a packet filter in its own network namespace, this says why.
+    /// Otherwise it is empty.
     pub unconfined: String,
 }
 
@@ -130,8 +130,10 @@ impl PodPolicy {
         both.flat_map(|rules| &rules.groups)
     }
 
-    /// Adds the pod's rules to `update`. A group's content is included only if its ID is not in
-    /// `sent` yet, and the ID is then added there.
+    /// Adds the pod's rules to `update`.
+    ///
+    /// `sent` holds the IDs of the rule groups that the node already has. Only the other groups are
+    /// included in full, and their IDs are added to `sent`.
     pub(crate) fn encode(&self, sent: &mut HashSet<RuleGroupId>, update: &mut PolicyUpdate) {
         let new = self.groups().filter(|group| sent.insert(group.id));
         update.shared_rules.extend(new.map(|group| SharedRules {

@@ -45,8 +45,8 @@ pub struct Policy {
     pub(crate) groups: [GroupCache; 2],
 }
 
-/// One peer of a NetworkPolicy rule, combined with either the rule's numeric ports or one of its
-/// named ports.
+/// One part of a flattened NetworkPolicy rule. It combines one of the rule's peers with either all
+/// of the rule's numeric ports, or one of its named ports.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Clause {
     /// The number of the rule that this clause comes from, counted from 1.
@@ -126,8 +126,8 @@ impl Policy {
             && self.namespace == pod.namespace
     }
 
-    /// Returns how many entries this policy counts towards the [`ENTRIES_MAX`] limit of each pod
-    /// that it selects.
+    /// Returns this policy's size in one direction: its number of peers, prefixes and port ranges.
+    /// The size counts towards the [`ENTRIES_MAX`] limit of each pod that the policy selects.
     pub fn entries(&self, direction: Direction) -> usize {
         self.entries[direction as usize]
     }

@@ -10,8 +10,9 @@ use crate::pod_policy::{RuleGroup, Rules};
 use crate::policy::{Clause, Direction, ENTRIES_MAX, Peer, Policy, Ports, Range};
 use crate::sets::SetKey;
 
-/// The number of entries from which a policy gets its own rule group, which pods can share. Shorter
-/// policies are merged, so that the kernel has fewer rules to check.
+/// A policy with at least this many entries (peers, prefixes and port ranges) gets its own rule
+/// group, which pods can share. Shorter policies are merged, so that the kernel has fewer rules to
+/// check.
 const LONG_ENTRIES: usize = 64;
 
 /// Caches the rule groups that were compiled from one direction of a long policy. A group stays
@@ -137,8 +138,8 @@ impl<'a> Selection<'a> {
         let mut blocks_by_ports = BTreeMap::<Option<Vec<Range>>, Vec<String>>::new();
         for clause in clauses {
             let ranges = clause.ports.ranges(self.pod);
-            // Skip a clause whose named port the pod does not have. It has no ranges, and an empty
-            // list in the protobuf message would allow every port.
+            // Skip a clause if it names a port that the pod does not have. Such a clause has no
+            // port ranges, and an empty list in the protobuf message would allow every port.
             if ranges.as_ref().is_some_and(Vec::is_empty) {
                 continue;
             }
@@ -169,8 +170,9 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// Returns the policies whose rules are ignored for this pod, because the policies before them have
-/// used up its [`ENTRIES_MAX`] limit.
+/// Returns the policies whose rules are ignored for this pod because of the [`ENTRIES_MAX`] limit.
+/// Policies are counted in order of name, so these are the ones that come after the limit is used
+/// up.
 pub fn truncated<'a>(
     policies: &'a [Policy],
     pod: &'a Pod,

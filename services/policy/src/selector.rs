@@ -47,8 +47,9 @@ impl Selector {
         self.0.iter().all(|one| one.holds(value(&one.key)))
     }
 
-    /// Returns a label key and a set of values, such that every matching object has that label with
-    /// one of those values. Returns `None` if the selector has no such requirement.
+    /// Looks for a requirement of the form "the label has one of these values", and returns its key
+    /// and values. Every object that the selector matches must satisfy it. Returns `None` if the
+    /// selector has no such requirement.
     pub fn required_label(&self) -> Option<(&str, &BTreeSet<String>)> {
         let found = self
             .0
@@ -57,8 +58,10 @@ impl Selector {
         Some((&found.key, &found.values))
     }
 
-    /// Returns true if the selector matches a namespace. If `labels` is `None`, only the
-    /// namespace's name is known. Any requirement on another label then fails, even `NotIn`.
+    /// Returns true if the selector matches a namespace.
+    ///
+    /// If `labels` is `None`, only the namespace's name is known. A requirement on any other label
+    /// then counts as not met, even if its operator is `NotIn`.
     pub fn matches_namespace(&self, name: &str, labels: Option<&Labels>) -> bool {
         self.0.iter().all(|one| match labels {
             _ if one.key == NAMESPACE_NAME => one.holds(Some(name)),

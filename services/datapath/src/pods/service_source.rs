@@ -1,8 +1,9 @@
 //! Preserves a pod's source address on connections to cluster IPs. This module does no I/O.
 //!
 //! kube-proxy masquerades clients outside its `--cluster-cidr`, and all clients if
-//! `--masquerade-all` is set. The NetworkPolicies of a backend on another node would then see the
-//! client's node instead of the client, and a VPC would apply the node's security groups.
+//! `--masquerade-all` is set. For a backend on another node, the NetworkPolicies would then see the
+//! client's node instead of the client. A VPC would also apply the node's security groups instead
+//! of the pod's.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +18,11 @@ use crate::{PodRanges, Request};
 /// masquerade.
 pub const KUBE_PROXY_MARK: u32 = 0x4000;
 
-/// Builds the chains for routed and overlay pods. The source is preserved only for backends in the
-/// clients' own subnets or in `peers`, because only those are known to have a route back.
+/// Builds the chains that preserve the source address of Service connections from routed and
+/// overlay pods.
+///
+/// The source is preserved only if the backend is in a client's own subnet or in `peers`. Other
+/// backends are not known to have a route back to the pod.
 pub fn to_pods(callers: &[&Request], mut peers: PodRanges, service_cidrs: &[IpNet]) -> Vec<Chain> {
     for own in callers.iter().flat_map(|one| &one.addresses) {
         peers.add_pod(own.address);
@@ -37,16 +41,20 @@ pub fn to_pods(callers: &[&Request], mut peers: PodRanges, service_cidrs: &[IpNe
     chains(all, remote)
 }
 
-/// Builds the chains for pods on shared ENIs. The source is preserved for every backend, because
-/// the node does not know the other vSwitches, and the VPC can route any reply.
+/// Builds the chains that preserve the source address of Service connections from pods on shared
+/// ENIs.
+///
+/// The source is preserved for every backend. The node does not know the VPC's other subnets, so it
+/// could not list them, and the VPC can route any reply anyway.
 pub fn to_anywhere(callers: &[&Request], service_cidrs: &[IpNet]) -> Vec<Chain> {
     let (mut all, mut remote) = (Vec::new(), Vec::new());
     for is_ipv6 in [false, true] {
         for mut call in calls(callers, service_cidrs, is_ipv6) {
             all.push(call.clone());
-            // Preserve the source only if another program has marked the packet. Unmarked packets
-            // are left to `ipMasq` and other masquerading. Packets with Berth's own mark are not
-            // routed through the pod's ENI, so they must be masqueraded.
+            // Preserve the source only if another program has marked the packet, as kube-proxy does
+            // to request masquerading. Unmarked packets are left to `ipMasq` and other masquerading
+            // rules. A packet with Berth's own mark does not leave through the pod's ENI, so it
+            // must be masqueraded.
             call.extend([
                 Field::ConnectionStatus.has_any(DNAT),
                 Field::Mark.has_any(!MARK),
@@ -69,7 +77,7 @@ fn chains(calls: Vec<Vec<Step>>, late_rules: Vec<Rule>) -> Vec<Chain> {
 }
 
 /// Returns the nftables matches for connections from these pods to cluster IPs. If the Service
-/// CIDRs are unknown, they match every destination.
+/// CIDRs are unknown, the result matches every destination.
 fn calls(callers: &[&Request], service_cidrs: &[IpNet], is_ipv6: bool) -> Vec<Vec<Step>> {
     if callers.is_empty() {
         return Vec::new();
@@ -77,8 +85,8 @@ fn calls(callers: &[&Request], service_cidrs: &[IpNet], is_ipv6: bool) -> Vec<Ve
     let routes = callers.iter().flat_map(|one| &one.routes);
     let cidrs = routes.filter(|route| route.via_node).map(|route| route.to);
     let cidrs = cidrs.chain(service_cidrs.iter().map(IpNet::trunc));
-    // Leave out single addresses. Such a route is for a node-local DNS cache, and not for a Service
-    // CIDR.
+    // Leave out routes to single addresses. Such a route leads to a node-local DNS cache, not to a
+    // Service CIDR.
     let cidrs =
         cidrs.filter(|to| to.addr().is_ipv6() == is_ipv6 && to.prefix_len() < to.max_prefix_len());
     let dialed = |cidr| Some(Field::OriginalDestination { is_ipv6 }.is_within(cidr));
@@ -97,9 +105,11 @@ fn calls(callers: &[&Request], service_cidrs: &[IpNet], is_ipv6: bool) -> Vec<Ve
     all.collect()
 }
 
-/// Builds the chain that removes kube-proxy's masquerade mark. It runs after DNAT, and before the
-/// mark affects the route of a pod on a shared ENI. Hairpin connections keep the mark, because they
-/// need masquerading.
+/// Builds the chain that removes the mark with which kube-proxy requests masquerading. A pod's
+/// connection to itself keeps the mark, because it needs masquerading.
+///
+/// The chain runs after DNAT. It runs before the chain that would see the mark and route the packet
+/// away from the pod's shared ENI.
 fn unmark(calls: Vec<Vec<Step>>) -> Chain {
     let others = [
         !Field::Mark.has_any(KUBE_PROXY_MARK),

@@ -14,11 +14,11 @@ use crate::pods::netfilter::{SIDE_LINKS, veth_names};
 /// The names of the pod interfaces and bridges of Flannel, kube-router, kubenet, Weave Net, Calico
 /// and the `ptp` plugin. Cilium is not listed, because it checks source addresses itself.
 const OTHER_POD_LINKS: [&str; 6] = ["cni0", "kube-bridge", "cbr0", "weave", "cali*", "veth*"];
-/// The name of the chain that handles packets from Berth's pods whose source address has no route
-/// back through their interface.
+/// The name of the chain that handles possibly spoofed packets from Berth's pods. It gets a packet
+/// if the route back to its source address does not use the interface on which the packet arrived.
 const NO_PATH: &str = "without_path";
 /// The name of the chain that drops a spoofed packet only if its source is in Berth's pod ranges.
-/// Other sources are allowed, because the pod may be a router.
+/// Other sources are allowed, because the sending pod may be acting as a router.
 const OURS: &str = "berth_addresses";
 
 /// The node's pods and settings, from which the anti-spoofing table is built.
@@ -28,14 +28,16 @@ pub struct SourceCheck<'a> {
     pub ranges: PodRanges,
     pub has_overlay: bool,
     pub has_side_links: bool,
-    /// True if any subnet is announced by ARP, ND or BGP. Such a subnet may have its own routing
-    /// table, and the IPv6 route lookup in nftables does not follow the `throw` routes in that
-    /// table.
+    /// True if any subnet is announced by ARP, ND or BGP.
+    ///
+    /// Such a subnet may have its own routing table, whose `throw` routes the IPv6 route lookup in
+    /// nftables does not follow. The reverse-path check could then fail for genuine packets, so the
+    /// pods' IPv6 addresses are accepted explicitly.
     pub has_announced: bool,
     /// True if a pod is running whose record was lost. That pod may be in any network mode.
     pub has_unrecorded: bool,
-    /// True if NetworkPolicies are enforced. A policy may allow any address, so Berth's pods must
-    /// not use any source address but their own.
+    /// True if NetworkPolicies are enforced. A policy can grant access to any address, so Berth's
+    /// pods must then be limited to their own source addresses.
     pub has_policies: bool,
     pub has_other_network: bool,
 }
@@ -103,9 +105,11 @@ impl SourceCheck<'_> {
         rules
     }
 
-    /// Builds the rules for packets whose source has no route back through their interface. They
-    /// accept a pod's own addresses in the cases where that is legitimate, and check or drop the
-    /// rest.
+    /// Builds the rules for packets that fail the reverse-path check. That can happen legitimately,
+    /// so the rules first accept a pod's own addresses in those cases.
+    ///
+    /// If NetworkPolicies are enforced, all other packets are dropped. Otherwise, only those with a
+    /// source in Berth's pod ranges are dropped.
     fn without_path(&self) -> Vec<Rule> {
         let mut requests = self.requests.to_vec();
         requests.sort_by_key(|one| &one.owner);
@@ -121,7 +125,8 @@ impl SourceCheck<'_> {
                 );
                 if sandbox.len() > 1 && !self.has_policies {
                     // Accept all of the sandbox's addresses on each of its interfaces. A pod with
-                    // several interfaces may reply from one interface's address through another.
+                    // several interfaces may send a reply through one interface with the address of
+                    // another as its source.
                     own = Vec::from_iter(sandbox.iter().flat_map(|one| one.ips()));
                 }
                 if let Some((link, _)) = request.node_link() {

@@ -175,8 +175,8 @@ pub fn check_subnets(
     Ok(())
 }
 
-/// Describes how a pod is connected, which determines which of the node's networks its subnet may
-/// overlap.
+/// Describes how a pod is connected to the network. This determines which of the node's own
+/// networks the pod's subnet is allowed to overlap.
 pub struct Placement<'a> {
     pub mode: Mode,
     pub uplink: &'a Link,
