@@ -36,8 +36,8 @@ impl Random {
     }
 }
 
-/// Scrambles a number with a bijection whose output looks random. Distinct numbers therefore become
-/// fixed-length ids that never collide.
+/// Scrambles a number so that the result looks random. Different inputs always give different
+/// results, so the results can serve as ids that never collide.
 pub(crate) fn mix(number: u64) -> u64 {
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

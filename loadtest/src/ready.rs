@@ -1,5 +1,5 @@
-//! Measures when a server that was just started begins to serve. It polls the server's health
-//! check, starting before the server listens.
+//! Measures when a newly started server begins to serve. It polls the server's health check, and
+//! can be started before the server is listening.
 
 use std::time::Duration;
 

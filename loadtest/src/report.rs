@@ -60,7 +60,7 @@ pub struct Report {
     /// checked, as with etcd.
     pub correctness: Option<Correctness>,
     /// True if the run was complete and correct, and met its thresholds. Reports from older
-    /// releases lack this field and all following ones.
+    /// releases do not have this field, or any of the fields below it.
     #[serde(default)]
     pub passed: bool,
     /// True if a signal ended the run early. The report then covers the requests that had been
@@ -75,8 +75,8 @@ pub struct Report {
     pub elections: Vec<Election>,
     #[serde(default)]
     pub thresholds: Vec<Verdict>,
-    /// The resource that limited the run, if it missed a threshold. After a search, this describes
-    /// the failed trial with the lowest load.
+    /// If the run missed a threshold, the resource that caused this. In the report of a `search`,
+    /// it refers to the failed trial with the lowest load.
     pub limit: Option<Limit>,
     /// The estimated peak use of the subnets. Only churn scenarios with simulated pods have a
     /// forecast.
@@ -156,8 +156,8 @@ impl Report {
         report
     }
 
-    /// Checks the share of pods that had not been started when the run ended against
-    /// `limit_percent`, and adds the result.
+    /// Adds a threshold check for the pods that were planned but never started, because the run
+    /// ended first. At most `limit_percent` of the planned pods may have been skipped.
     pub(crate) fn judge_skipped(&mut self, limit_percent: f64, skipped: u64, begun: u64) {
         let percent = 100.0 * skipped as f64 / (skipped + begun).max(1) as f64;
         self.add_verdicts([Verdict::new(
@@ -216,8 +216,8 @@ impl Report {
             return "FAILED: addresses were assigned wrongly".to_owned();
         }
         let missed = self.thresholds.iter().filter(|verdict| !verdict.met);
-        // Skip unmeasured thresholds if the run was interrupted, because it may not have reached
-        // the part that they measure.
+        // If the run was interrupted, do not count thresholds without a measurement as missed. The
+        // run may have stopped before there was anything to measure.
         let missed = missed.filter(|verdict| verdict.measured.is_some() || !self.interrupted);
         let missed: Vec<&str> = missed.map(|verdict| verdict.name.as_str()).collect();
         let missed = (!missed.is_empty()).then(|| format!("missed {}", missed.join(", ")));

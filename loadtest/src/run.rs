@@ -24,8 +24,8 @@ use crate::target::{BerthAdd, EtcdCreate};
 use crate::{Cluster, Error, audit};
 use rounds::{Timed, rounds};
 
-/// How long the final comparison with the servers may still take after a signal. It is short
-/// because the sender of SIGTERM often kills the process ten seconds later.
+/// After a signal, the final comparison with the servers' allocations gets this much time to
+/// finish. It is short because SIGTERM is often followed by SIGKILL ten seconds later.
 const AUDIT_WITHIN: Duration = Duration::from_secs(4);
 
 /// The scenario to run, and the system to run it against.
@@ -49,8 +49,8 @@ pub enum System {
     Etcd(Cluster),
 }
 
-/// Runs the plan on this thread until it ends or a signal arrives. `publish` is called with the
-/// report before the clean-up, because that may be slow or fail.
+/// Runs the plan on this thread until it ends or a signal arrives, and then cleans up. The clean-up
+/// may be slow or fail, so `publish` is called with the report before it.
 pub fn run<T>(plan: &Plan, publish: impl FnOnce(&Report) -> Result<T, Error>) -> Result<T, Error> {
     let report = run_once(plan, None, |round| note(&format!("  {}", round.line())));
     plan.cluster()
@@ -64,12 +64,13 @@ pub fn search<T>(
     trials_max: u32,
     publish: impl FnOnce(&Report) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    // Count the remaining trials for the estimate of calls. The user confirms only the first
-    // trial's plan, so its estimate must cover a load that doubles in every trial.
+    // Track the number of remaining trials, to estimate how many calls the whole search will make.
+    // The user sees and confirms that estimate only once, before the first trial. So it assumes the
+    // worst case, in which the load doubles in every trial.
     let mut trials_left = trials_max;
     let report = crate::search::search(&plan.scenario, trials_max, |scenario| {
-        // Clean up the previous trial only now, so that the last trial's clean-up happens after the
-        // report is written.
+        // Clean up after the previous trial now, rather than at its end. This way, the last trial
+        // is cleaned up only after the report has been written.
         plan.cluster().finish(Ok(()))?;
         let multiple = 2_u64.saturating_pow(trials_left) - 1;
         trials_left = trials_left.saturating_sub(1);
@@ -86,8 +87,10 @@ pub fn search<T>(
         .finish(report.and_then(|report| publish(&report)))
 }
 
-/// Runs the scenario once, without cleaning up. In a search, `search_multiple` is an upper bound
-/// for the calls of all remaining trials, as a multiple of this trial's.
+/// Runs the scenario once, without cleaning up.
+///
+/// `search_multiple` is set during a search. This trial and all later ones will together make at
+/// most that many times the calls of this trial.
 fn run_once(
     plan: &Plan,
     search_multiple: Option<u64>,
@@ -200,8 +203,9 @@ async fn churned(
 ) -> Result<Report, Error> {
     let story = &mut story.clone();
     let is_as_released = search_multiple.is_none() && story.has_only_short_forms();
-    // Make a full subnet fail the run, except for a command that older releases could also run.
-    // Such a command may fill a subnet exactly, so only the forecast limits it.
+    // Make the run fail if a subnet becomes full. Skip this check for a command that older releases
+    // could also run, because such a command may fill a subnet exactly on purpose. It is then
+    // checked only against the forecast.
     let is_local = !cluster.servers().is_empty();
     if is_local || search_multiple.is_some() || !story.has_old_format() {
         story.thresholds.forbid_full_subnets();
@@ -247,8 +251,8 @@ async fn churned(
     Ok(audited(report, cluster, &driver.prepared, &driver.book.take()).await)
 }
 
-/// Returns the clients for detecting elections: one for each given endpoint, and one that follows
-/// the leader to any other server.
+/// Returns the clients with which elections are detected. There is one for each configured
+/// endpoint. One more follows the leader, even to a server that is not among those endpoints.
 fn servers(cluster: &Cluster, prepared: &Prepared) -> Result<Vec<Client>, Error> {
     let client = cluster.client()?;
     let given = prepared
@@ -259,8 +263,8 @@ fn servers(cluster: &Cluster, prepared: &Prepared) -> Result<Vec<Client>, Error>
     Ok(given.chain([prepared.client.clone()]).collect())
 }
 
-/// Completes the report with the servers' details, and with the comparison of the tester's `book`
-/// against the servers' list of allocations.
+/// Completes the report. It adds details about the servers, and compares the tester's own record of
+/// addresses (`book`) with the servers' list of allocations.
 async fn audited(
     mut report: Report,
     cluster: &Cluster,
@@ -285,8 +289,9 @@ async fn audited(
     {
         Ok(Ok(mut listed)) => {
             if report.interrupted {
-                // Ignore the addresses of allocations with an unknown outcome. Cancelled calls may
-                // still move an address between two pages of the list, which would look like a
+                // Ignore the addresses of allocations whose ADD or DEL got no answer. Those calls
+                // may still take effect while the list is being read, and move an address to
+                // another allocation. The address could then appear on two pages, and look like a
                 // duplicate.
                 for line in listed
                     .iter_mut()

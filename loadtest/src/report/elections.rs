@@ -64,7 +64,8 @@ pub(crate) async fn watch<T, S: Server>(
         }
     };
     let outcome = tokio::select! {
-        // Poll the load last, because it may use up the task's cooperative scheduling budget.
+        // Poll the load last. It may use up tokio's cooperative scheduling budget for this task,
+        // which would keep the other futures from making progress.
         biased;
         _ = join_all(servers.iter().map(&follow)), if !servers.is_empty() => unreachable!("no server's loop ends"),
         outcome = load => outcome,

@@ -1,5 +1,5 @@
-//! Checks the subnets against the number of addresses that the load needs in the long run, and
-//! recommends a sufficient prefix length.
+//! Checks whether the subnets are large enough for the load in the long run, and recommends a
+//! prefix length that would be.
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,8 @@ pub struct Forecast {
 /// The forecast for one entry of the scenario's `cidrs`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct SubnetForecast {
-    /// The peak number of addresses that are bound to pods or kept for a static pod's replacement.
+    /// The peak number of addresses that pods use. This includes static addresses that are reserved
+    /// while their pod is being replaced.
     pub pods: u64,
     /// The peak number of addresses needed in each IP family. It includes released addresses that
     /// are still in their cooling period.
@@ -36,15 +37,15 @@ pub struct SubnetForecast {
 pub struct Family {
     pub cidr: String,
     pub usable_addresses: u64,
-    /// The longest prefix whose subnet can hold the needed addresses without exceeding the
-    /// thresholds.
+    /// The prefix length of the smallest subnet that could hold the needed addresses without
+    /// exceeding the thresholds.
     pub sufficient_prefix_length: Option<u8>,
 }
 
 impl Report {
     /// Adds the forecast to the report, and checks it against the thresholds. `played_cidrs` are
-    /// the subnets that the run actually used, which differ from the scenario's on a shared
-    /// cluster.
+    /// the subnets that the run actually used. On a cluster that has other users, they differ from
+    /// those in the scenario.
     pub(crate) fn judge_forecast(&mut self, mut forecast: Forecast, played_cidrs: &[&str]) {
         let thresholds = self.scenario.thresholds();
         let limit_percent = thresholds

@@ -99,14 +99,15 @@ fn of_threshold(report: &Report, threshold: &str) -> (&'static str, &'static str
     }
 }
 
-/// Returns true if a subnet was nearly full at some point. Slow ADDs are then explained by waiting
-/// for released addresses to finish their cooling period.
+/// Returns true if a subnet was nearly full at some point. That would explain slow ADDs: a released
+/// address cannot be reused until its cooling period ends, so new pods had to wait.
 fn ran_out(report: &Report) -> bool {
     usages(&report.timeline).any(|usage| usage.used_percent() > FULL_PERCENT)
 }
 
-/// Decides whether a full subnet was too small, or was limited by the cooling period of released
-/// addresses. A shorter cooling period does not help if the pods alone fill the subnet.
+/// Decides what to blame for a full subnet: its size, or the cooling period during which released
+/// addresses cannot be reused. If running pods alone fill the subnet, the size is to blame, because
+/// a shorter cooling period would not help.
 fn of_full_subnet(report: &Report) -> (&'static str, &'static str) {
     let allowed = report
         .scenario
@@ -154,8 +155,8 @@ pub(super) fn fullest(timeline: &[Point]) -> Option<Usage<'_>> {
     usages(timeline).min_by(|a, b| b.used_percent().total_cmp(&a.used_percent()))
 }
 
-/// Returns the number of addresses that are unavailable to new pods. Warm (pre-allocated) addresses
-/// do not count, because a full subnet takes them back from the nodes.
+/// Returns the number of addresses that are unavailable to new pods. Addresses that nodes have
+/// pre-allocated do not count, because the servers take them back when the subnet runs out.
 pub(super) fn used(states: &BTreeMap<String, u64>) -> u64 {
     let counts = ["bound", "held", "cooling"]
         .into_iter()

@@ -26,7 +26,8 @@ pub struct Tolerance {
 
 struct Figure {
     name: &'static str,
-    /// The figure's name, followed by the round's load if the round has a specific one.
+    /// The figure's name. For a closed-loop or open-loop round, the round's load follows, as in
+    /// "rate (64 in flight)".
     label: String,
     value: f64,
 }

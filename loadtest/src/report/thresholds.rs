@@ -11,8 +11,8 @@ pub(super) const FORECAST_USED_PERCENT: &str = "forecast_used_percent";
 pub(super) const FORECAST_NODE_USED_PERCENT: &str = "forecast_node_used_percent";
 pub(super) const SKIPPED_PERCENT: &str = "skipped_percent";
 pub(super) const HAND_OVER_P99_MS: &str = "hand_over_p99_ms";
-/// The kinds of request that the ADD thresholds apply to, in order of preference. The ADDs of
-/// initial or static pods are used only if no other pods were started.
+/// The kinds of request that the ADD thresholds can apply to. The first kind that has a successful
+/// request is used. So the ADDs of initial or static pods count only if no other pods were started.
 pub(super) const ADDS: [&str; 4] = [ADD, TRANSACTION, ADD_INITIAL, ADD_STATIC];
 
 /// One threshold, and whether the run met it.

@@ -15,11 +15,12 @@ use crate::recorder::{Latency, Recorder};
 use crate::report::{ADD, ADD_INITIAL, TRANSACTION, used_percent};
 use crate::{Watched, interrupt};
 
-/// The number of timeline points to aim for. An interval is at most the planned length divided by
-/// this, but always at least one second.
+/// The number of points that the timeline of a complete run should have. So the interval between
+/// points is at most the planned length divided by this, but always at least one second.
 const POINTS_PLANNED: u32 = 600;
-/// Limits an interval to the elapsed time divided by this number. A long run then shows progress
-/// early, and has useful charts if it is interrupted.
+/// The interval between timeline points is at most the elapsed time divided by this number. So a
+/// long run begins with short intervals. It shows progress early, and has useful charts even if it
+/// is interrupted.
 const POINTS_SO_FAR: u32 = 60;
 /// The number of timeline points between two progress lines.
 const PROGRESS_EVERY_POINTS: usize = 3;
@@ -27,10 +28,10 @@ const PROGRESS_EVERY_POINTS: usize = 3;
 const TICK: Duration = Duration::from_millis(20);
 /// The pause between two samples of the subnets' address counts.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(500);
-/// The CPU use, as a percentage of one core, from which the load tester counts as saturated.
+/// The load tester counts as saturated if it uses at least this percentage of one CPU core.
 const SATURATED_CPU_PERCENT: f64 = 85.0;
-/// The timer delay that is not blamed on the load tester. Even an idle process's timers can be this
-/// late on a shared machine.
+/// Timer delays up to this length do not show that the load tester is overloaded. On a shared
+/// machine, even the timers of an idle process can be this late.
 const HARMLESS_LAG_US: u64 = 50_000;
 
 /// Maps each subnet to the number of its addresses in each state.
@@ -152,7 +153,8 @@ impl Monitor {
         F: Future<Output = AddressStates>,
     {
         let outcome = tokio::select! {
-            // Poll the load last, because it may use up the task's cooperative scheduling budget.
+            // Poll the load last. It may use up tokio's cooperative scheduling budget for this
+            // task, which would keep the other futures from making progress.
             biased;
             never = self.tick() => match never {},
             never = self.sample(&addresses) => match never {},
@@ -198,7 +200,8 @@ impl Monitor {
     }
 
     async fn tick(&self) -> Infallible {
-        // The interval catches up on missed ticks, so a longer stall produces more late samples.
+        // After a stall, `interval` fires once for each tick that it missed. So a longer stall is
+        // recorded as more late ticks, and has more weight in the percentile.
         let mut ticks = interval(TICK);
         loop {
             let due = ticks.tick().await;
@@ -265,9 +268,9 @@ impl Monitor {
 // === impl Tester ===
 
 impl Tester {
-    /// Evaluates the load tester's own performance. It counts as the bottleneck if its core was
-    /// saturated for over a tenth of the run, or if its timer delays exceed half of the ADDs' p99
-    /// latency.
+    /// Evaluates whether the load tester itself was the bottleneck. That is the case if its core
+    /// was saturated for over a tenth of the run. It is also the case if its timers were noticeably
+    /// late, by more than half of the ADDs' p99 latency.
     pub(crate) fn new(points: &[Point], lag_p99_us: u64, add_p99_us: u64) -> Self {
         let saturated = points
             .iter()

@@ -9,8 +9,8 @@ use super::Limit;
 pub struct Trial {
     /// The factor by which the scenario's pod counts and rates were multiplied.
     pub factor: f64,
-    /// The rate at which pods asked for an address, excluding the initial pods. Individually
-    /// arriving pods are counted by their mean rate.
+    /// The rate at which pods asked for an address, excluding the initial pods. For pods that
+    /// arrive at random times, their configured mean rate is used.
     pub pods_per_second: f64,
     pub passed: bool,
     pub limit: Option<Limit>,
