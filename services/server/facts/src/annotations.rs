@@ -8,28 +8,36 @@ use berth_conventions::annotations::{NETWORKS, OWN};
 use berth_domain::id::{AttachmentKey, ClaimIdentity, ClaimName};
 use std::collections::BTreeMap;
 
-/// The pod's address, or a list that a StatefulSet's pods take by ordinal. Like `claim`,
-/// `static-address` and `vswitch`, the key may end in an interface or network: `.net1`.
+/// The address that the pod should get. For a StatefulSet, the value may be a list, from which each
+/// pod takes the entry at its ordinal.
+///
+/// A suffix such as `.net1` limits the annotation to one interface or network. The same suffix
+/// works for `claim`, `static-address` and `vswitch`.
 pub const ADDRESS_ANNOTATION: &str = "berth.io/address";
-/// Creates a claim, which gives the pod a static address, at the pod's first ADD. The value says
-/// when the claim ends: "keep" (or "never"), "delete", "scale-down" or "ttl=10m".
+/// Gives the pod a static address. Berth creates a claim (a reservation of that address) at the
+/// pod's first ADD. The value says when the claim ends: "keep" (or "never"), "delete", "scale-down"
+/// or "ttl=10m".
 pub const STATIC_ANNOTATION: &str = "berth.io/static-address";
 /// The name of the vSwitch from which the pod gets its address.
 pub const VSWITCH_ANNOTATION: &str = "berth.io/vswitch";
-/// Gives the pod the address of a claim in its namespace. The value is the claim's key, such as
-/// "vip" for the claim key=vip.
+/// Gives the pod the static address of a claim in its namespace. The value is the claim's key. For
+/// example, "vip" selects the claim `key=vip`.
 pub const CLAIM_ANNOTATION: &str = "berth.io/claim";
-/// Chooses what happens if the pod is scheduled to a different zone than its claim's address. With
-/// "wait", the pod gets no address until it is scheduled back. With "new-address", it gets an
-/// address in the new zone.
+/// Chooses what happens if the pod's static address belongs to one zone, and the pod is scheduled
+/// to another. With "wait", the pod gets no address until it is scheduled back. With "new-address",
+/// it gets an address in the new zone.
 pub const OTHER_ZONE_ANNOTATION: &str = "berth.io/other-zone";
-/// Lists the pod's interfaces that Berth serves, in Multus' notation. An entry may name a vSwitch:
-/// "storage@net1, backup@net2=vsw-backup". The interface that is requested first may be left out.
-/// Berth matches entries by the interface name only, because a CNI plugin receives the network name
-/// from its configuration, which may differ from the name of the definition in Kubernetes.
+/// Lists the pod's interfaces that get their addresses from Berth, in Multus' notation. An entry
+/// may name a vSwitch: "storage@net1, backup@net2=vsw-backup". The interface that is requested
+/// first may be left out.
+///
+/// Berth matches entries by the interface name only, and ignores the network name. A CNI plugin
+/// only knows the network name from its configuration. That name may differ from the name of the
+/// NetworkAttachmentDefinition, which the entry uses.
 pub const INTERFACES_ANNOTATION: &str = "berth.io/interfaces";
-/// "false" keeps DataPath V2 from translating Services at the pod's sockets; "true" overrides the
-/// operator's detection.
+/// Controls whether the eBPF data path (DataPath V2) translates Service addresses directly at the
+/// pod's sockets. "false" turns that off. "true" turns it on, even if the operator has detected a
+/// reason not to.
 pub const SOCKET_SERVICES_ANNOTATION: &str = "berth.io/socket-services";
 
 /// The annotations that can be limited to one interface or network by a suffix, as in
@@ -91,9 +99,11 @@ impl<'a> Link<'a> {
     }
 }
 
-/// Looks up the annotation `known` for one of a pod's interfaces. A key with the interface's name
-/// as its suffix takes precedence, then a key with the network's name, and then the plain key. For
-/// a vSwitch, an entry in `berth.io/interfaces` comes before the plain key.
+/// Looks up the annotation `known` for one of a pod's interfaces. These are tried in order:
+/// 1. the key with the interface's name as a suffix
+/// 2. the key with the network's name as a suffix
+/// 3. for the vSwitch annotation only, an entry in `berth.io/interfaces`
+/// 4. the key without a suffix
 pub fn of_interface(all: &BTreeMap<String, String>, known: &str, link: Link<'_>) -> Option<Said> {
     let get = |name: String, is_exact| {
         let value = all.get(&name)?.clone();
@@ -197,9 +207,11 @@ pub fn read(said: impl IntoIterator<Item = (String, String)>) -> BTreeMap<String
     read
 }
 
-/// Converts interface names such as "NET1" or "ETH0" in `list` to lowercase. A name is left
-/// unchanged if the pod's Multus annotation `networks` uses exactly that spelling, because the
-/// kernel's interface names are case-sensitive.
+/// Converts interface names such as "NET1" or "ETH0" in `list` to lowercase.
+///
+/// `networks` is the pod's Multus annotation. If it uses exactly the same spelling, the name is
+/// left unchanged. The interface then really has that name, and the kernel's interface names are
+/// case-sensitive.
 fn with_usual_interfaces(list: &str, networks: &str) -> String {
     let part = |part: &str| {
         let interface = part.split([',', '=']).next().unwrap_or_default().trim();
@@ -213,8 +225,8 @@ fn with_usual_interfaces(list: &str, networks: &str) -> String {
     list.split('@').map(part).collect::<Vec<_>>().join("@")
 }
 
-/// Resolves `value` against `names`, ignoring letter case. Returns the matching name if there is
-/// exactly one, and otherwise `value` unchanged.
+/// Looks for `value` in `names`, ignoring letter case. If exactly one name matches, returns that
+/// name. Otherwise returns `value` unchanged.
 pub fn meant<'a>(value: &'a str, names: impl Iterator<Item = &'a str>) -> &'a str {
     let mut alike = names.filter(|name| name.eq_ignore_ascii_case(value));
     match (alike.next(), alike.next()) {

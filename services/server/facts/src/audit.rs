@@ -1,6 +1,6 @@
-//! Compares the ledger with the addresses that nodes and Kubernetes report as in use. This module
-//! does no I/O: it takes reports and the current time, and returns ledger commands and a list of
-//! problems. The leader keeps one [`Audit`] per Raft term.
+//! The audit compares the ledger with the addresses that nodes and Kubernetes report as in use.
+//! This module does no I/O: it takes reports and the current time, and returns ledger commands and
+//! a list of problems. The leader keeps one [`Audit`] per Raft term.
 
 mod findings;
 mod index;
@@ -38,8 +38,8 @@ pub struct Audit {
     services: Services,
     witnesses: Witnesses,
     withheld: Withheld,
-    /// Each vSwitch as it was when all of its addresses were last scheduled for comparison. A
-    /// vSwitch that has changed since is compared again.
+    /// A copy of each vSwitch, taken when all of its addresses were last scheduled for comparison.
+    /// If a vSwitch differs from its copy, its addresses are compared again.
     vswitches: BTreeMap<VSwitchId, Arc<VSwitch>>,
     findings: BTreeMap<IpAddr, Vec<Finding>>,
     last_round_ms: u64,
@@ -51,9 +51,9 @@ pub struct Verdict {
     /// The commands that the leader should propose to the ledger. If a command does not take
     /// effect, the next round returns it again.
     pub commands: Vec<Command>,
-    /// Addresses that appear to be in use, but are currently lent to an agent for use without a
-    /// leader. They can only be blocked in the ledger once the agent returns them. Until then, no
-    /// ADD may get them.
+    /// Addresses that appear to be in use, but that the ledger cannot block yet. They are lent to a
+    /// node's agent, which may assign them while the servers have no leader. They can only be
+    /// blocked once the agent has returned them. Until then, no ADD may get them.
     pub lent: BTreeSet<IpAddr>,
 }
 
@@ -64,9 +64,11 @@ impl Audit {
         self.index.set_node(node, sightings, |_| false);
     }
 
-    /// Records an incomplete scan from a node, where `why` explains what the agent could not see.
-    /// Addresses that the node previously reported as not assigned by Berth are kept, because they
-    /// may still be in use.
+    /// Records an incomplete scan of the addresses in use on a node. `why` explains what the agent
+    /// could not see.
+    ///
+    /// The node's earlier report may have listed addresses that Berth did not assign. Those entries
+    /// are kept, because the addresses may still be in use.
     pub fn report_part(
         &mut self,
         node: NodeName,
@@ -120,9 +122,9 @@ impl Audit {
         self.witnesses.clusters = sources;
     }
 
-    /// Sets the lifetime of the agents' sessions. Agents report with each renewal, four times per
-    /// lifetime, so a longer lifetime makes the audit wait longer before it considers a report
-    /// overdue.
+    /// Sets the lifetime of the agents' sessions. An agent sends its report whenever it renews its
+    /// session, which is four times per lifetime. With a longer lifetime, the audit therefore waits
+    /// longer before it considers a report overdue.
     pub fn set_session_ttl(&mut self, ttl_ms: u64) {
         self.witnesses.session_ttl_ms = ttl_ms;
     }
@@ -136,15 +138,17 @@ impl Audit {
             && self.services.is_empty()
     }
 
-    /// Lets an import on `node` allocate an address that the audit withholds from pods. Returns
-    /// false if the address is not withheld, or is in use on another node.
+    /// Allows an import to allocate `address` on `node`, although the audit has blocked (withheld)
+    /// that address because it is in use. Returns false if the address is not blocked, or is in use
+    /// on another node.
     pub fn allow_import(&mut self, address: IpAddr, node: &NodeName, now_ms: u64) -> bool {
         let is_local = self.index.users(address).all(|one| one.node() == node);
         is_local && self.withheld.pause(address, now_ms)
     }
 
-    /// Lets a new claim take an address that the audit withholds from pods, provided that
-    /// Kubernetes shows the claim's own pod as the address's user. Returns true if this is allowed.
+    /// Allows a new claim to take `address`, although the audit has blocked (withheld) that address
+    /// because it is in use. Kubernetes must show that the address is used by the pod that the
+    /// claim is for. Returns true if the claim may take it.
     pub fn allow_claim(&mut self, address: IpAddr, claim: &ClaimName, now_ms: u64) -> bool {
         let own = self.index.users(address).find(|one| one.is_pod_of(claim));
         if let Some(node) = own.map(|one| one.node().clone()) {
@@ -160,12 +164,15 @@ impl Audit {
         })
     }
 
-    /// Lets a pod take an address that the audit withholds only because of that same pod. Returns
-    /// true if this is allowed.
+    /// Allows a pod to take `address` if the audit has blocked (withheld) it only because that same
+    /// pod appears to use it. Returns true if the pod may take it.
     ///
-    /// The address may come from the pod's annotation. It may also come from the pod's status if
-    /// `starts_on` is the same node as before, since a new sandbox there replaces the old one. If
-    /// another pod released the address, its cooling period must be over.
+    /// The pod appears to use an address if its annotation or its status shows that address. For
+    /// the status, the pod must start on the same node as before (`starts_on`), since the new
+    /// sandbox then replaces the old one.
+    ///
+    /// If another pod has released the address, the waiting period before its reuse must also be
+    /// over.
     pub fn allow_pod(
         &mut self,
         address: IpAddr,
@@ -225,7 +232,8 @@ impl Audit {
         {
             all.push(findings::awaits_node(address, node));
         }
-        // Reasons sort in the order of their table, which lists the most severe first.
+        // Sorting by reason puts the most severe problems first, because the reasons are declared
+        // in that order.
         all.sort_by_key(|finding| finding.reason.clone());
         all
     }

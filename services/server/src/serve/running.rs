@@ -40,7 +40,7 @@ use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
 /// How long a leader that is shutting down tries to transfer its leadership. After that, it stops
-/// anyway, and the others elect a leader within about a second.
+/// anyway, and the other servers elect a leader within about a second.
 const HAND_OVER: Duration = Duration::from_secs(4);
 /// How long requests in progress may take to finish at shutdown before they are cancelled.
 const DRAIN: Duration = Duration::from_secs(5);
@@ -67,8 +67,8 @@ pub(super) struct Running {
     /// The tasks that serve the client and metrics listeners. At shutdown, they are given time to
     /// finish their requests.
     doors: Vec<JoinHandle<()>>,
-    /// The task that serves the other replicas. It is aborted at shutdown instead of awaited,
-    /// because their streams never end on their own.
+    /// The task that serves the other replicas. At shutdown, this task is aborted instead of
+    /// awaited, because the replicas' streams never end on their own.
     peers: Option<JoinHandle<()>>,
     helpers: Vec<JoinHandle<()>>,
 }
@@ -193,9 +193,9 @@ impl Running {
         self.announce(config, advertised);
     }
 
-    /// Starts a task that announces this server and its endpoints to the leader. It repeats that
-    /// whenever this server and another disagree about the members. If the cluster rejects this
-    /// server, the replica stops.
+    /// Starts a task that announces this server and its endpoints to the leader. The task announces
+    /// them again whenever this server and another one disagree about the list of members. If the
+    /// cluster rejects this server, the replica stops.
     fn announce(&mut self, config: &Config, advertised: Advertised) {
         let announcement = Announcement {
             local_member: self.local_member.clone(),
@@ -222,8 +222,9 @@ impl Running {
         }));
     }
 
-    /// Returns a task that follows the ledger's list of members. It updates the member registry,
-    /// the connections to other replicas, and the store ids that raft accepts.
+    /// Returns a task that watches the ledger's list of members. On each change, it updates the
+    /// member registry and the connections to other replicas. It also tells raft which data
+    /// directory each member must use.
     fn follow_members(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut members = self.engine.members();
         let (registry, links) = (Arc::clone(&self.registry), self.links.clone());
@@ -256,8 +257,8 @@ impl Running {
         }
     }
 
-    /// Starts the tasks that keep the data directory's summary current, and delete this node's
-    /// retired volumes.
+    /// Starts two tasks. One keeps the summary of the data directory up to date. The other deletes
+    /// volumes on this node that belonged to former members.
     pub fn look_after(&mut self, disk: &LocalDisk, config: &Config) {
         let reads = self.engine.backend().reads;
         let summary = upkeep::keep_summary(disk.clone(), reads.clone(), config.is_managed());
@@ -462,8 +463,8 @@ fn remember(note: &Note, text: String) {
     }
 }
 
-/// Builds the two components that serve other replicas: the one that manages joins and membership
-/// changes, and the interface to the local replica.
+/// Builds the two components that handle calls from other replicas. The first manages joins and
+/// membership changes. The second gives access to the local replica.
 fn doors_of(
     engine: &Engine,
     registry: &Arc<Registry>,
@@ -493,8 +494,9 @@ fn doors_of(
     (membership, Arc::new(replica))
 }
 
-/// Waits until a leader is reachable, and both it and this replica are registered in the ledger.
-/// Never returns if the replica stops first; that is reported as a fault instead.
+/// Waits until a leader is reachable, and until both the leader and this replica are registered in
+/// the ledger. If the replica stops first, this never returns. The caller learns of that as a
+/// fault.
 async fn known(
     mut role: watch::Receiver<Role>,
     mut members: watch::Receiver<Registered>,
@@ -518,8 +520,9 @@ async fn known(
     }
 }
 
-/// Logs periodically that the replica is still catching up with the leader. It logs nothing while
-/// there is no leader, because the task that announces this server reports that.
+/// Logs periodically that the replica is still catching up with the leader. Nothing is logged while
+/// there is no leader, because another task already reports that: the one that announces this
+/// server.
 async fn report_catching_up(role: watch::Receiver<Role>) -> std::convert::Infallible {
     loop {
         tokio::time::sleep(REMIND_EVERY).await;

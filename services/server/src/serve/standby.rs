@@ -1,5 +1,6 @@
-//! Standby mode keeps a server running when it has no usable cluster, so that the operator can
-//! query what its disk holds. If the server crashed instead, the operator would learn nothing.
+//! Standby mode keeps a server running when it has no usable cluster data. The operator can then
+//! ask the server what its disk holds. If the server exited instead, the operator would learn
+//! nothing.
 
 use super::disk::LocalDisk;
 use super::listeners::{self, BoundListener};
@@ -27,8 +28,9 @@ pub struct Standby<'a> {
     pub disk: &'a LocalDisk,
 }
 
-/// Returns the state of the data directory that an error indicates. Returns `None` if the error is
-/// not about the data, in which case the process exits.
+/// Returns what an error says about the state of the data directory, for example that it is empty
+/// or unreadable. Returns `None` if the error is not about the data, in which case the process
+/// exits.
 pub fn state_after(error: &Error) -> Option<State> {
     use berth_store::Error::{Absent, Stranger};
     match error {
@@ -49,8 +51,9 @@ impl Standby<'_> {
         drop(known.wait_for(|disk| disk.state != State::Starting).await);
         warn!("{}", describe(self.disk));
         let bound = bound.try_clone()?;
-        // No revocations can be checked, because they are in the ledger. That is acceptable, since
-        // no call in standby reveals more than a cluster's id and revision.
+        // We cannot check for revoked certificates, because they are listed in the ledger, which is
+        // not available in standby. That is acceptable, since no call in standby reveals more than
+        // a cluster's id and revision.
         let revocations = Arc::new(Revocations(watch::channel(Default::default()).1));
         let disk = self.disk.clone();
         let refuse = async move || {

@@ -1,5 +1,7 @@
-//! Keeps the summary of a running replica's data directory current. Also deletes the node's retired
-//! volumes (the data of former members) once they can no longer be needed.
+//! Keeps the summary of a running replica's data directory up to date.
+//!
+//! Also deletes retired volumes, once they are certain not to be needed any more. A retired volume
+//! is one on this node that holds the data of a former member.
 
 use super::disk::LocalDisk;
 use berth_disks::{Folder, Summary, folder};
@@ -18,7 +20,7 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 /// The shortest interval between writes of the summary file if only the revision has advanced.
 /// Writes are kept rare, because each one syncs the disk that also holds the raft log.
 const SAVE_EVERY: Duration = Duration::from_secs(10);
-/// How often the server checks for retired volumes that can be deleted.
+/// How often the server checks whether it can delete volumes that belonged to former members.
 const PRUNE_EVERY: Duration = Duration::from_secs(5);
 /// The name to which a volume is renamed before it is deleted, so that a crash never leaves a
 /// partly deleted volume under its real name.
@@ -39,8 +41,9 @@ pub async fn keep_summary(disk: LocalDisk, reads: Reads, is_stored: bool) {
         let Ok(mut summary) = read.await else {
             continue;
         };
-        // Do not replace the saved summary with an older one. A restarted replica only reapplies
-        // the end of its log once it has a leader, so it can be behind at first.
+        // Do not replace the saved summary with an older one. After a restart, the replica can be
+        // behind the saved summary. It only applies the end of its log again once it has found a
+        // leader.
         let is_behind = summary.member_id == saved.member_id && summary.index < saved.index;
         if summary.revision == 0 || is_behind {
             continue;
@@ -116,9 +119,13 @@ fn prune(local: &LocalDisk, vitals: &VitalsTable) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the names of the retired volumes that can safely be deleted: those of former members of
-/// this same cluster, whose whole history a majority of the voters has and has moved past. The
-/// newest retired volume is always kept.
+/// Returns the names of this node's volumes that can safely be deleted. A volume qualifies if both
+/// of these hold:
+/// - It belongs to a former member of this same cluster.
+/// - A majority of the voters have a complete history that reaches beyond the volume's last
+///   revision.
+///
+/// The newest volume of a former member is always kept.
 fn expendable<'a>(
     own: &Summary,
     others: &'a [Folder],

@@ -1,8 +1,8 @@
 //! Translates the static-address annotations of Calico, kube-ovn, Spiderpool and Terway into
 //! Berth's own annotations.
 //!
-//! An invalid value is passed on unchanged, so that it is rejected in the same way as an invalid
-//! value of Berth's annotation.
+//! An invalid value is passed on unchanged. It is then rejected later, just as if it had been
+//! written in Berth's own annotation.
 
 use super::{ADDRESS_ANNOTATION, Link, STATIC_ANNOTATION, Said, VSWITCH_ANNOTATION};
 use berth_conventions::annotations::{
@@ -13,8 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Annotations = BTreeMap<String, String>;
 
-/// Looks for another IP address manager's equivalent of Berth's annotation `known` that applies to
-/// the interface `link`. `owner` is the pod's owner, such as "StatefulSet/db".
+/// Looks for an annotation of another IP address manager that means the same as Berth's annotation
+/// `known`. The annotation must apply to the interface `link`. `owner` is the pod's owner, such as
+/// "StatefulSet/db".
 pub fn of_interface(all: &Annotations, known: &str, link: Link<'_>, owner: &str) -> Option<Said> {
     let (name, value) = match known {
         ADDRESS_ANNOTATION => address(all, link),
@@ -35,8 +36,10 @@ pub fn of_interface(all: &Annotations, known: &str, link: Link<'_>, owner: &str)
 }
 
 /// Returns the name and value of the Calico or kube-ovn annotation that requests an address for
-/// `link`. Annotations for the primary pod network do not apply to other interfaces, because Calico
-/// or kube-ovn may still be the main plugin.
+/// `link`.
+///
+/// An annotation for the primary pod network is never applied to a secondary interface. Calico or
+/// kube-ovn may still be the main plugin, and the annotation is then meant for that plugin.
 fn address<'a>(all: &'a Annotations, link: Link<'_>) -> Option<(&'a str, String)> {
     let is_main = link.is_of_cluster_network();
     let is_for_it = |name: &str| match KUBE_OVN.iter().find_map(|end| name.strip_suffix(end)) {
@@ -120,9 +123,11 @@ pub struct CloudIds<'a> {
     pub groups: BTreeSet<&'a str>,
 }
 
-/// Lists the fields of Terway's `pod-networks` annotation that Berth does not honour. Terway also
-/// writes this annotation itself, on pods selected by its PodNetworkings. So fields with default
-/// values are skipped, as are fields that the interface already satisfies.
+/// Lists the fields of Terway's `pod-networks` annotation that Berth does not honour.
+///
+/// Fields with default values are not listed, and neither are fields that the interface already
+/// satisfies. Users have often not written those fields: Terway adds the annotation itself to pods
+/// that its PodNetworkings select.
 pub fn ignored_terway_fields<'a>(
     text: &str,
     interface: impl Fn(&str) -> Option<CloudIds<'a>>,

@@ -25,7 +25,8 @@ pub struct Finding {
     pub reason: Reason,
     /// The object that has the problem, and on which the Kubernetes event is recorded.
     pub object: Object,
-    /// The address in conflict, if the problem is that several users want the same address.
+    /// The address that is in conflict. It is only set if the problem is that the address has
+    /// several users.
     pub contested: Option<IpAddr>,
     /// A message that explains the cause of the problem and how to fix it.
     pub message: String,
@@ -74,8 +75,8 @@ impl Object {
         (!pod.name.as_str().is_empty()).then_some(Self::Pod(pod))
     }
 
-    /// Returns true if a message about this object may name objects in the given namespace. A
-    /// message about a pod may only name objects in that pod's namespace.
+    /// Returns true if a message about this object may mention objects in the given namespace. A
+    /// message about a pod may only mention objects in the pod's own namespace.
     fn may_name(&self, cluster: &ClusterName, namespace: &Namespace) -> bool {
         match self {
             Self::Pod(pod) => pod.cluster == *cluster && pod.namespace == *namespace,
@@ -111,9 +112,11 @@ fn about(user: &Source, reason: Reason, message: String) -> Finding {
     }
 }
 
-/// Creates a `Finding` for each of `objects`. Messages about pods hide the names of other
-/// namespaces' objects. If no message ends up with all the names, this adds a `Finding` about the
-/// vSwitch that shows them to administrators.
+/// Reports a problem on each of `objects`, by creating one `Finding` for each.
+///
+/// A message about a pod hides the names of objects in other namespaces. So it can happen that no
+/// message has all the names. In that case, one more `Finding` is added for the vSwitch, so that
+/// administrators can see them.
 fn about_each(
     ledger: &Ledger,
     address: IpAddr,

@@ -9,15 +9,16 @@ use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The number of audit rounds in which every address is compared at least once. At one round per
-/// second, a wrongly released address is noticed well before its cooling period ends and it is
-/// reused.
+/// Every address is compared with the ledger at least once in this many audit rounds. There is one
+/// round per second. If the ledger has released an address that is still in use, the audit
+/// therefore notices long before the address may be reused.
 const SWEEP_ROUNDS: usize = 10;
-/// The minimum number of addresses that each audit round sweeps. In a cluster with fewer addresses,
-/// all are compared in every round.
+/// Each audit round checks a slice of all known addresses, in rotation. This is the minimum size of
+/// that slice. In a cluster with fewer addresses, all are checked in every round.
 const SWEEP_MIN: usize = 2_000;
-/// The maximum number of reported addresses stored per node, so that incomplete reports cannot
-/// accumulate without limit. It is more than an agent can send in one session renewal.
+/// The most reported addresses that are stored per node. An incomplete report adds to the previous
+/// one, so the list could otherwise grow without limit. The limit is higher than what an agent can
+/// send in one report.
 const NODE_SIGHTINGS_MAX: usize = 8_192;
 
 /// All reports of addresses in use, from nodes and from Kubernetes, indexed by address.
@@ -59,12 +60,12 @@ pub(super) enum Source {
 #[derive(Debug)]
 pub(super) struct Use {
     pub source: Source,
-    /// True if the ledger has recorded this use at some point. In that case, a mismatch may only
-    /// mean that the report predates a DEL.
+    /// True if the ledger has recorded this use of the address at some point. If the ledger no
+    /// longer does, the report may simply be older than the pod's DEL.
     pub was_recorded: bool,
     pub differs_since_ms: Option<u64>,
-    /// Whether the reporting pod was the last pod that the ledger assigned the address to. `None`
-    /// if the address has not been assigned since this report arrived.
+    /// Whether the ledger most recently assigned the address to the pod in this report. `None` if
+    /// the address has not been assigned since this report arrived.
     pub is_last_holder: Option<bool>,
     pub credit: Credit,
 }
@@ -74,11 +75,11 @@ pub(super) struct Use {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Credit {
     Believed,
-    /// The agent on the pod's node has not confirmed the report. The address is withheld from other
-    /// pods, but is not reported as a duplicate.
+    /// Kubernetes reports the use, but the agent on the pod's node has not confirmed it. No other
+    /// pod may get the address, but the use is not reported as a duplicate address.
     Doubted,
-    /// The report is a pod annotation that names an address which the pod's namespace is not
-    /// allowed to get.
+    /// The report comes from a pod annotation, and the pod's namespace is not allowed to get that
+    /// address.
     Barred,
     /// A later scan of the node shows that no sandbox has the address.
     Refuted,
@@ -134,9 +135,10 @@ impl Source {
         Some(&self.pod().filter(|_| self.is_annotation())?.key)
     }
 
-    /// Returns true if this report is the status of the pod that `claim` is for. Only the status
-    /// counts, because the kubelet writes it. A forged annotation must not let a claim take another
-    /// pod's address.
+    /// Returns true if this report comes from the status of the pod that `claim` is for.
+    ///
+    /// Only the status is trusted, because the kubelet writes it. Users can write annotations, and
+    /// a forged annotation must not let a claim take another pod's address.
     pub(crate) fn is_pod_of(&self, claim: &ClaimName) -> bool {
         matches!(self, Self::Status(pod)
             if claim.pod() == Some(&pod.key.name) && claim.namespace == pod.key.namespace && claim.cluster == pod.key.cluster)
@@ -177,8 +179,9 @@ impl Index {
         self.uses.is_empty() && self.due.is_empty()
     }
 
-    /// Returns the reports of everything that may be using `address` as of the last round. Reports
-    /// that were refuted or barred are left out.
+    /// Returns the reports of everything that may be using `address`, as of the last round. Two
+    /// kinds of report are left out: those that a node's scan has disproved, and annotations with
+    /// an address that their namespace may not use.
     pub fn users(&self, address: IpAddr) -> impl Iterator<Item = &Source> {
         let uses = self.uses.get(&address).into_iter().flatten();
         uses.filter(|one| matches!(one.credit, Credit::Believed | Credit::Doubted))
@@ -240,8 +243,8 @@ impl Index {
                     }),
             );
         }
-        // Remove the old entries last, because a new entry may be the continuation of an old one
-        // and must keep its history.
+        // Remove the old entries only after adding the new ones. A new entry may describe the same
+        // user as an old one, and must then inherit what the audit knows about that user.
         for gone in ended.into_iter().chain(before) {
             self.remove(gone.sighting.address, &Source::Node(gone));
         }
@@ -316,8 +319,9 @@ impl Index {
             .entry(address)
             .or_insert_with(|| Vec::with_capacity(2));
         let was_recorded = matches!(source.kind(), Some(Kind::Assigned | Kind::Released));
-        // Match a node's own addresses by node rather than by namespace ID, because the ID of the
-        // host's namespace changes with each pod's link.
+        // If the node itself has the address, match the reports by node name, not by network
+        // namespace ID. The ID under which the host's namespace is reported differs for each pod's
+        // link.
         let is_same_host =
             |known: &Source| known.is_host() && source.is_host() && known.node() == source.node();
         match uses
