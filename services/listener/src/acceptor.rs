@@ -31,7 +31,8 @@ use tracing::{debug, info, warn};
 /// A connection whose TLS handshake takes longer than this is dropped. Otherwise an unauthenticated
 /// client could tie up sockets (as in Typha's CVE-2023-41378).
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the same failed handshake is logged. A rejected client retries every second.
+/// The minimum time before the same handshake failure is logged again. A rejected client retries
+/// every second, which would otherwise flood the log.
 const SAY_EVERY: Duration = Duration::from_secs(60);
 /// The maximum number of distinct failed handshakes that are logged within `SAY_EVERY`.
 const SAID_MAX: usize = 256;
@@ -70,8 +71,8 @@ pub struct Acceptor {
     denylist: Option<Arc<dyn Denylist>>,
 }
 
-/// The parsed server certificate and client verifier. `number` identifies the version of the
-/// certificate files that they were built from.
+/// The parsed server certificate and the verifier for client certificates. Both are built from the
+/// certificate files, and `number` identifies which version of those files was used.
 #[derive(Clone)]
 struct Made {
     number: u64,
@@ -137,9 +138,9 @@ impl Acceptor {
         self
     }
 
-    /// Makes the acceptor accept every client without a certificate, and so without a
-    /// [`Credential`]. This is for webhooks, to which the Kubernetes API server presents no
-    /// certificate.
+    /// Makes the acceptor stop asking for client certificates. It then accepts every client, and
+    /// connections have no [`Credential`]. This is for webhooks, because the Kubernetes API server
+    /// presents no certificate when it calls one.
     pub fn without_client_certificates(mut self) -> Self {
         self.verifies_clients = false;
         self
@@ -225,8 +226,11 @@ impl Acceptor {
         made.clone()
     }
 
-    /// Logs a failed handshake, as a rate-limited warning if it concerns certificates. To the
-    /// client such a failure looks like an unreachable server, so the log must explain it.
+    /// Logs a failed handshake. If the failure concerns certificates, it is logged as a
+    /// rate-limited warning.
+    ///
+    /// To the client, such a failure just looks like an unreachable server. So the server's log has
+    /// to explain the cause.
     fn say(&self, from: Option<IpAddr>, who: Option<&String>, error: &io::Error) {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
         let reason = match inner {

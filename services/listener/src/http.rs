@@ -1,7 +1,7 @@
 //! Serves HTTP/1.1 and HTTP/2 for health probes, metrics scrapes and the console.
 //!
 //! A single timer protects against all kinds of slow clients. It runs whenever the server is
-//! waiting for the client: for a request, for the rest of its headers, or for it to read a
+//! waiting for the client to send a request, to finish the request's headers, or to read a
 //! response.
 
 use crate::{Acceptor, Connection, Credential, Listener};
@@ -22,7 +22,8 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tower::Service;
 
-/// The time that a client has from connecting until its first request's headers are complete.
+/// How long a new client may take to send the complete headers of its first request, counted from
+/// when it connects.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the server waits for a client before it closes the connection. It is longer than
 /// Prometheus's default scrape interval of one minute.
@@ -48,8 +49,9 @@ pub struct ConnectInfo {
 /// for the server, so the idle timeout does not apply.
 struct Working(watch::Sender<usize>);
 
-/// A response body that marks the server as busy only while its next chunk is not ready. Time spent
-/// waiting for the client to read counts as idle.
+/// A response body that tells the idle timer who is being waited for. While the next chunk is not
+/// ready, the server counts as busy. While the client has yet to read a chunk, the connection
+/// counts as idle.
 struct Answer {
     body: Body,
     work: watch::Sender<usize>,

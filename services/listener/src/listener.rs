@@ -18,13 +18,14 @@ use tracing::warn;
 /// The pause after a failed `accept`, for example when the process is out of file descriptors.
 /// Retrying immediately would only waste CPU time.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The number of pending connections that the kernel queues. It drops any further ones, which would
-/// delay a health probe by a second.
+/// The number of pending connections that the kernel queues. It is large because the kernel drops
+/// any further connection attempt, and the retry would delay a health probe by a second.
 const BACKLOG: i32 = 4_096;
 /// The minimum time between two warnings that a port has reached its connection limit.
 const WARN_EVERY: Duration = Duration::from_secs(60);
-/// The idle time after which the kernel sends TCP keepalives on an HTTP port. HTTP/1 has no pings,
-/// so this is how a vanished client of a quiet stream is detected.
+/// How long a connection on an HTTP port may be idle before the kernel sends TCP keepalives. HTTP/1
+/// has no pings, so keepalives are the only way to notice that the client of an idle stream has
+/// gone away.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// The kind of clients that a port serves, which determines its connection limit.
@@ -64,14 +65,15 @@ pub struct Connection {
     pub credential: Option<Credential>,
     /// The local address that the client connected to.
     pub local: SocketAddr,
-    /// Signals a change when the listener shuts down. The shutdown then waits until this receiver
+    /// Notified when the listener starts to shut down. The listener then waits until this receiver
     /// is dropped.
     pub closing: watch::Receiver<()>,
 }
 
 impl Port {
-    /// Returns the port's connection limit, based on the process's limit on file descriptors. All
-    /// ports together leave an eighth of the descriptors for files and outgoing connections.
+    /// Returns the port's connection limit, which is a share of the process's limit on file
+    /// descriptors. The shares are chosen so that an eighth of the descriptors remains for files
+    /// and outgoing connections.
     fn capacity(self) -> usize {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let capacity = match self {
@@ -92,8 +94,8 @@ impl Port {
 }
 
 impl Listener {
-    /// Binds the address. "[::]" means every address of both IP families, and falls back to every
-    /// IPv4 address on a machine without IPv6.
+    /// Binds a listener to `address`. The address "[::]" means all addresses of both IP families.
+    /// On a machine without IPv6, it falls back to all IPv4 addresses.
     pub async fn bind(address: SocketAddr, port: Port) -> io::Result<Self> {
         let every = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), address.port());
         let listener = match TcpListener::bind(address).await {

@@ -36,9 +36,11 @@ impl Slots {
         self.permits.available_permits() == 0
     }
 
-    /// Takes a slot for a new connection, and returns it with a receiver that signals when the
-    /// connection must close. If the port is full, evicts the least recently used connection. Has
-    /// to wait for a connection to end only if none may be evicted.
+    /// Takes a slot for a new connection. Also returns a receiver that fires if this connection is
+    /// later evicted and must close.
+    ///
+    /// If the port is full, the least recently used connection is evicted to make room. If no
+    /// connection may be evicted, this waits until one ends.
     pub(crate) async fn take(self: &Arc<Self>) -> (Slot, oneshot::Receiver<()>) {
         if self.is_full()
             && let Some((_, evict)) = self.evictable().pop_first()

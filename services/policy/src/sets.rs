@@ -49,8 +49,9 @@ pub type Addressed = (Arc<Pod>, Vec<IpAddr>);
 #[derive(Debug, Default)]
 pub struct Sets {
     by_id: HashMap<u64, Set>,
-    /// The IDs of the sets that select pods in each namespace, so that a pod's change does not
-    /// visit the sets of other namespaces. Sets with a namespace selector are listed under `None`.
+    /// Maps each namespace to the IDs of the sets that select pods in it. When a pod changes, this
+    /// lets us skip the sets of other namespaces. Sets with a namespace selector are listed under
+    /// `None`.
     by_namespace: HashMap<Option<String>, BTreeSet<u64>>,
     changed: Changed,
     /// If true, a set is kept after its last watcher has gone, and addresses that leave a set are
@@ -145,7 +146,8 @@ impl SetKey {
         Self(hash, Arc::new(definition))
     }
 
-    /// Returns the ID that this set has unless its hash collides with that of another definition.
+    /// Returns the hash of the set's definition, which is normally also the set's ID. The real ID
+    /// differs only if another definition has the same hash.
     pub fn usual_id(&self) -> u64 {
         self.0
     }
@@ -160,9 +162,12 @@ impl Sets {
         self.by_id.len()
     }
 
-    /// Registers `watcher` as a user of the set, creating the set if necessary, and returns its ID.
-    /// The ID is the definition's hash, or the next free number if that is taken. Collisions must
-    /// be handled because users write the selectors, and could cause one on purpose.
+    /// Registers `watcher` as a user of the set, and returns the set's ID. The set is created if it
+    /// does not exist yet.
+    ///
+    /// The ID is the hash of the set's definition. If another set already has that ID, the next
+    /// free number is used. Collisions must be handled because users write the selectors, and could
+    /// cause one on purpose.
     pub fn acquire(&mut self, key: &SetKey, watcher: WatcherId) -> u64 {
         let mut id = key.0;
         while self.by_id.get(&id).is_some_and(|set| set.key != *key) {
@@ -304,9 +309,10 @@ impl Sets {
         due
     }
 
-    /// Returns the IDs of the sets that have changed since the change counter had the value `seen`,
-    /// and then advances `seen`. Returns `None` if too many changes were missed, so that any set
-    /// may have changed.
+    /// Returns the IDs of the sets that have changed since the caller last asked. `seen` holds the
+    /// value of the change counter at that time, and is updated to the current value.
+    ///
+    /// Returns `None` if the caller has missed too many changes. Any set may then have changed.
     pub fn changed_since(&self, seen: &mut u64) -> Option<BTreeSet<u64>> {
         let Changed { recent, count, .. } = &self.changed;
         let missed = usize::try_from(count - std::mem::replace(seen, *count)).ok()?;

@@ -51,8 +51,9 @@ pub struct Connection<'a> {
 }
 
 impl Connection<'_> {
-    /// Checks the connection against the source's egress policies or the destination's ingress
-    /// policies, depending on `direction`. The connection is allowed only if both checks pass.
+    /// Checks the connection against the policies for one direction: the source's egress policies,
+    /// or the destination's ingress policies. A connection is allowed only if it passes this check
+    /// in both directions.
     pub fn trace(&self, policies: &[Policy], direction: Direction) -> TraceStep {
         let (own, peer) = match direction {
             Direction::Ingress => (self.to, self.from),

@@ -26,7 +26,7 @@ pub struct WatcherId(pub u64);
 /// of each policy are included.
 pub type Edits = BTreeMap<String, BTreeSet<Selector>>;
 
-/// The policy state that one node has been sent over one stream.
+/// Tracks the policy state that has been sent to one node over one stream.
 #[derive(Debug)]
 pub struct Watcher {
     id: WatcherId,
@@ -38,7 +38,8 @@ pub struct Watcher {
     /// The settings version and the exempt flag that were last sent to the node. It is `None` until
     /// the first snapshot has been sent.
     pub settings: Option<(u64, bool)>,
-    /// The pods whose current rules may differ from those in `pods`, which were last sent.
+    /// The pods whose rules must be computed again, because they may have changed since they were
+    /// last sent. `pods` holds the rules that were last sent.
     pub stale: BTreeSet<PodKey>,
     pods: BTreeMap<PodKey, PodPolicy>,
     /// The IDs of the rule groups that the node has received. It is `None` if the node's agent does
@@ -85,8 +86,8 @@ impl Watcher {
         ids
     }
 
-    /// Marks the node's pods as stale if a changed policy selects them, or selected them before the
-    /// change.
+    /// Marks a pod on this node as needing new rules if a changed policy selects it, or selected it
+    /// before the change.
     pub fn note_edits(&mut self, cluster: &Cluster, edits: &Edits) {
         if edits.is_empty() {
             return;
@@ -105,8 +106,8 @@ impl Watcher {
     /// update of unlimited size.
     pub fn catch_up(&mut self, cluster: &Cluster, sets: &mut Sets) -> PolicyUpdate {
         let mut update = PolicyUpdate::default();
-        // If any pod is stale, check all sets instead of only the changed ones, because that pod's
-        // rules may refer to new sets.
+        // If some pod's rules are being computed again, they may refer to sets that are new to this
+        // node. In that case, check all sets instead of only the changed ones.
         let changed = sets
             .changed_since(&mut self.seen_changes)
             .filter(|_| self.stale.is_empty());

@@ -1,5 +1,5 @@
-//! One peer set on the leader. It does not store a list of its members, only one encoded snapshot
-//! and a log of recent changes.
+//! One peer set (the addresses of the pods that a selector matches), as the leading server stores
+//! it. There is no list of members, only one encoded snapshot and a log of recent changes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,11 +10,13 @@ use crate::cluster::Cluster;
 use crate::node::Member;
 use crate::watcher::WatcherId;
 
-/// The lower bound for the length of a set's change log. The log holds as many changes as the set
-/// has members, within these bounds. A longer log would not help, because sending a snapshot is
-/// then no more work.
+/// The lower limit on the capacity of a set's change log.
+///
+/// Between this limit and `LOG_MAX`, the log holds as many changes as the set has members. A longer
+/// log would not help, because sending a full snapshot is no more work than sending that many
+/// changes.
 const LOG_MIN: usize = 64;
-/// The upper bound for the length of a set's change log.
+/// The upper limit on the capacity of a set's change log.
 const LOG_MAX: usize = 4_096;
 /// The maximum number of members in one change message. This limits a message to 36 KiB, so that a
 /// watcher that stops reading ties up little memory.
@@ -33,8 +35,8 @@ pub struct Set {
     /// The cached snapshot and its version. It is kept only while the log has all changes since
     /// that version. Clones share the encoded bytes.
     snapshot: Option<(u64, Vec<PeerSetChange>)>,
-    /// The changes from the given version to the newest, as last computed. They are cached because
-    /// most watchers ask for the same version.
+    /// The result of the last call to `delta`: the version that a watcher had, and the changes from
+    /// that version to the newest. It is cached because most watchers ask for the same version.
     last_delta: Option<(u64, Vec<PeerSetChange>)>,
 }
 
@@ -94,7 +96,8 @@ impl Set {
         if let Some((_, changes)) = self.last_delta.as_ref().filter(|(from, _)| *from == known) {
             return changes.clone();
         }
-        // A member is alternately added and removed, so two changes to the same member cancel out.
+        // Changes to one member always alternate between adding and removing it. So each pair of
+        // changes to the same member cancels out.
         let mut net = BTreeMap::new();
         for (member, is_added) in self.log.range((known - self.oldest()) as usize..) {
             if net.remove(member).is_none() {
