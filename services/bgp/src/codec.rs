@@ -13,25 +13,26 @@ use crate::error::{Code, Error};
 const HEADER_BYTES: usize = 19;
 /// The maximum size of a BGP message (RFC 4271).
 const MESSAGE_BYTES_MAX: usize = 4096;
-/// The maximum number of prefixes in one UPDATE. This many IPv6 prefixes fit into a message
-/// together with `COMMUNITIES_MAX` large communities.
+/// The maximum number of prefixes in one UPDATE message. With this limit, the message fits even if
+/// all prefixes are IPv6 and it has `COMMUNITIES_MAX` large communities.
 const PREFIXES_MAX: usize = 100;
 /// The maximum number of communities on a route, so that an UPDATE stays within the message size
 /// limit.
 const COMMUNITIES_MAX: usize = 180;
-/// The graceful restart time, for which routers keep our routes after the session ends. It covers
-/// the image pull of an upgrade. A longer time would also keep the routes of a node that was shut
-/// down.
+/// The BGP graceful restart time, which is how long routers keep our routes after the session ends.
+/// It is long enough to pull a new image during an upgrade. We keep it no longer than that, because
+/// routers also keep the routes of a node that was shut down.
 const RESTART_TIME_S: u16 = 300;
 /// The reserved AS number that replaces a four-byte ASN in a two-byte field (RFC 6793).
 const AS_TRANS: u16 = 23_456;
 const AS_SEQUENCE: u8 = 2;
-/// The type code and flags of the AS_PATH attribute. The next two constants have the same form.
+/// The type code and flags of the AS_PATH attribute. The next two constants give the same pair for
+/// other attributes.
 const AS_PATH: (u8, u8) = (2, 0x40);
 const AS4_PATH: (u8, u8) = (17, 0xc0);
 const LARGE_COMMUNITIES: (u8, u8) = (32, 0xd0);
-/// The type of an OPEN's optional parameter that lists capabilities. The next constants are the
-/// codes of the capabilities that we read.
+/// In a BGP OPEN message, the type code of the optional parameter that lists capabilities. The next
+/// constants are the codes of the capabilities that we read.
 const CAPABILITIES: u8 = 2;
 const MULTIPROTOCOL: u8 = 1;
 const GRACEFUL_RESTART: u8 = 64;
@@ -99,8 +100,9 @@ impl Decoder {
     }
 }
 
-/// Returns the session parameters that zettabgp requires. Only the transport mode matters: it sets
-/// the family of an UPDATE's non-multiprotocol fields, which is IPv4 on every session.
+/// Returns the session parameters that the zettabgp library requires. Only the transport mode
+/// matters to us. It sets the IP family of an UPDATE's classic (non-multiprotocol) fields, and
+/// those are always IPv4.
 fn parameters() -> BgpSessionParams {
     BgpSessionParams::new(
         0,

@@ -14,11 +14,12 @@ pub type Routes = BTreeMap<IpNet, u32>;
 pub struct Config {
     /// The routers to connect to, by name.
     pub peers: BTreeMap<String, (Peer, Attributes)>,
-    /// All routes to announce. The set must always be complete, because a new session follows it
-    /// with End-of-RIB, and the router then drops any other route from this node.
+    /// All routes to announce. This set must always be complete. A new session sends these routes
+    /// and then an End-of-RIB marker, after which the router drops every other route from this
+    /// node.
     pub routes: Arc<Routes>,
-    /// If true, the speaker sends these routes on its established sessions and then exits, in a way
-    /// that routers treat as a graceful restart.
+    /// If true, the speaker sends these routes on its established sessions, and then exits. Routers
+    /// treat that exit as a graceful restart.
     pub is_final: bool,
 }
 
@@ -44,8 +45,8 @@ pub struct Peer {
 /// running session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attributes {
-    /// The peer receives only the routes within these subnets, and its session offers their IP
-    /// families.
+    /// The peer receives only the routes within these subnets. The subnets also determine which IP
+    /// families the session offers.
     pub subnets: BTreeSet<IpNet>,
     pub communities: BTreeSet<Community>,
     /// The LOCAL_PREF attribute, which is sent only to iBGP peers.
@@ -73,8 +74,8 @@ impl Peer {
         self.my_asn == self.peer_asn
     }
 
-    /// Returns true if the router will treat a session with the `next` settings as a graceful
-    /// restart of a session with these.
+    /// Returns true if the settings can change from `self` to `next` without the router dropping
+    /// our routes. The router must then see the new session as a graceful restart of the old one.
     pub(crate) fn restarts_as(&self, next: &Self) -> bool {
         let ends = |peer: &Self| (peer.address, peer.source, peer.my_asn, peer.peer_asn);
         self.graceful_restart && next.graceful_restart && ends(self) == ends(next)

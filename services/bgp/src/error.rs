@@ -150,7 +150,7 @@ impl Error {
     }
 
     /// Returns true if this error is the likely cause of the vaguer error `later`. After a failed
-    /// session, routers refuse the neighbour for a while without repeating the reason.
+    /// session, a router refuses our connections for a while, without repeating the reason.
     pub fn explains(&self, later: &Self) -> bool {
         let is_vague = |error: &Self| {
             matches!(

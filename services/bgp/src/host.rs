@@ -20,15 +20,17 @@ pub trait Host: Send + Sync + 'static {
     /// Returns `None` if there is no route to the router.
     fn source(&self, router: IpAddr) -> Option<IpAddr>;
 
-    /// Returns the SO_PRIORITY to set on the speaker's sockets, by which the host distinguishes our
-    /// packets from another BGP speaker's.
+    /// Returns the SO_PRIORITY to set on the speaker's sockets. The host uses it to tell our
+    /// packets from those of another BGP speaker.
     fn socket_priority(&self) -> Option<u32> {
         None
     }
 
-    /// Returns any other program that competes for the BGP session between `local` and `router`. It
-    /// is called several times a second. `is_thorough` is true only before a new connection, when a
-    /// more expensive check is acceptable.
+    /// Checks whether another program on this host competes for the BGP session between `local` and
+    /// `router`.
+    ///
+    /// This is called several times a second, so it must be cheap. A more expensive check is
+    /// acceptable if `is_thorough` is true, which happens only before a new connection.
     fn rival(
         &self,
         _peer: &str,

@@ -1,5 +1,5 @@
-//! Decides when to yield a BGP session to another program on this host (a rival). It does no I/O,
-//! and is given the current time.
+//! Decides when to give up our BGP session, so that another program on this host (a rival) can have
+//! a session with the router. This module does no I/O. The caller passes in the current time.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -22,8 +22,10 @@ pub enum Rival {
     Listener(u32),
 }
 
-/// Tracks when to yield to a program that listens on the BGP port. A router connects to it only
-/// while we have no session, so we pause ours once for each such listener.
+/// Tracks when to pause our session for another program that listens on the BGP port.
+///
+/// The router may want to connect to that program, but will do so only while it has no session with
+/// us. So we pause our session once for each such listener.
 #[derive(Debug, Default)]
 pub struct Precedence {
     tried_listener: Option<u32>,
@@ -31,9 +33,11 @@ pub struct Precedence {
 }
 
 impl Precedence {
-    /// Returns `Ok` if our session may be opened or kept, and an error if it must yield to the
-    /// rival. `is_synced` is true if the router has all our routes, and so can keep them during a
-    /// pause.
+    /// Returns `Ok` if our session may be opened or kept, and an error if it must give way to
+    /// `rival`.
+    ///
+    /// `is_synced` is true if the router has received all our routes. Only then may we pause for a
+    /// listener, because the router keeps those routes during the pause.
     pub fn check(
         &mut self,
         rival: Option<Rival>,
@@ -44,8 +48,8 @@ impl Precedence {
         match rival {
             None => Ok(()),
             Some(Rival::Speaker) => {
-                // Forget earlier pauses, because this speaker will need another one if the router
-                // has a long outage.
+                // Forget that we have already paused for a listener. If the router has a long
+                // outage, the other speaker will need another pause to get its session back.
                 *self = Self::default();
                 Err(Error::OtherSpeaker(local))
             }

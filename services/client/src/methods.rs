@@ -37,8 +37,10 @@ fn deadline_ms(remaining: Duration) -> u64 {
     ms.clamp(DEADLINE_MS.0, DEADLINE_MS.1)
 }
 
-/// The minimum time that must remain to retry an ADD. The server may hold an ADD until half a
-/// second before its deadline, which is never under one second. With less time left, it could
+/// An ADD is retried only if at least this much time is left before its deadline.
+///
+/// The server may work on an ADD until half a second before the request's deadline, and that
+/// deadline is always at least one second away. With less time left than this, the server could
 /// allocate an address after the caller has given up.
 const ALLOCATE_LEAST: Duration = Duration::from_millis(600);
 
@@ -62,8 +64,8 @@ impl Carried for ReleaseRequest {
     }
 }
 
-/// Gives a change a request ID unless the caller has set one. The servers use the ID to answer a
-/// retry with the first attempt's result.
+/// Adds a request ID to a request that changes something, unless the caller has set one. The
+/// servers use the ID to recognize a retry, and answer it with the first attempt's result.
 fn identify(change: &mut Option<Change>) {
     let change = change.get_or_insert_default();
     if change.request_id.is_empty() {
@@ -119,7 +121,8 @@ pub(crate) const STREAM: Method = Method {
     ..REPEATABLE
 };
 
-/// ADD and DEL are made for every pod, so they bypass tonic's generated client to save work.
+/// The calls for a CNI ADD and DEL. They are made for every pod, so they bypass tonic's generated
+/// client to save work.
 impl Client {
     /// Allocates addresses for a CNI ADD. The request's `deadline_ms` is filled in from the call's
     /// deadline.
@@ -150,8 +153,8 @@ calls! { Allocator:
 }
 
 calls! { Admin:
-    /// Creates a vSwitch. As in every call that changes something, an empty request ID is replaced
-    /// by a new one.
+    /// Creates a vSwitch (subnet). If the request has no request ID, the client generates one, as
+    /// it does for every call that changes something.
     create_vswitch = CreateVSwitch(CreateVSwitchRequest, change) -> VSwitch, REPEATABLE;
     /// Changes a vSwitch's CIDRs, exclusions or other settings.
     set_vswitch = SetVSwitch(SetVSwitchRequest, change) -> VSwitch, REPEATABLE;
@@ -169,7 +172,7 @@ calls! { Admin:
     list_bgp_peers = ListBgpPeers(ListBgpPeersRequest) -> ListBgpPeersResponse, REPEATABLE;
     /// Registers a node, or changes its attributes.
     register_node = RegisterNode(RegisterNodeRequest, change) -> Node, REPEATABLE;
-    /// Removes a node from the ledger.
+    /// Removes a node from the servers' database.
     remove_node = RemoveNode(RemoveNodeRequest, change) -> DeleteResponse, REPEATABLE;
     /// Returns one node.
     get_node = GetNode(GetNodeRequest) -> Node, REPEATABLE;
@@ -185,23 +188,23 @@ calls! { Admin:
     list_node_pools = ListNodePools(ListNodePoolsRequest) -> ListNodePoolsResponse, REPEATABLE;
     /// Lists the ENIs that Berth has created.
     list_enis = ListEnis(ListEnisRequest) -> ListEnisResponse, REPEATABLE;
-    /// Adds an existing ENI to the ledger.
+    /// Makes Berth manage an existing cloud network interface (ENI).
     adopt_eni = AdoptEni(AdoptEniRequest, change) -> Eni, REPEATABLE;
-    /// Deletes an ENI that exists in the cloud but not in the ledger.
+    /// Deletes a network interface (ENI) that exists in the cloud, but not in Berth's database.
     delete_eni = DeleteEni(DeleteEniRequest, change) -> DeleteResponse, ONCE;
     /// Lists the cloud jobs in progress, which are changes that take several calls to the cloud.
     list_jobs = ListJobs(ListJobsRequest) -> ListJobsResponse, REPEATABLE;
     /// Returns the status of the leader's calls to the cloud API.
     cloud_status = CloudStatus(CloudStatusRequest) -> CloudStatusResponse, REPEATABLE;
-    /// Returns the differences between the cloud and the ledger.
+    /// Returns the differences between the cloud's actual state and Berth's database.
     compare_cloud = CompareCloud(CompareCloudRequest) -> CompareCloudResponse, REPEATABLE;
     /// Starts deleting all of Berth's ENIs, or cancels that.
     release_cloud = ReleaseCloud(ReleaseCloudRequest, change) -> ReleaseCloudResponse, REPEATABLE;
-    /// Creates a claim for a static address.
+    /// Creates a claim, which reserves a static address for a pod.
     create_claim = CreateClaim(CreateClaimRequest, change) -> Claim, REPEATABLE;
     /// Deletes a claim.
     delete_claim = DeleteClaim(DeleteClaimRequest, change) -> DeleteResponse, REPEATABLE;
-    /// Declares that the pod that holds a claim's address is gone.
+    /// Tells the servers that the pod that was using a claim's static address is gone.
     release_claim = ReleaseClaim(ReleaseClaimRequest, change) -> Claim, REPEATABLE;
     /// Lists the sessions of the nodes' agents.
     list_sessions = ListSessions(ListSessionsRequest) -> ListSessionsResponse, REPEATABLE;
@@ -232,7 +235,8 @@ calls! { Admin:
     remove_member = RemoveMember(RemoveMemberRequest, change) -> ChangeMemberResponse, REPEATABLE;
     /// Raises the cluster version. Setting the same version again changes nothing.
     set_cluster_version = SetClusterVersion(SetClusterVersionRequest, change) -> SetClusterVersionResponse, REPEATABLE;
-    /// Returns a digest of the whole ledger on the server that receives the call.
+    /// Returns a digest of the whole database (the ledger), as stored on the server that receives
+    /// the call.
     ledger_digest = LedgerDigest(LedgerDigestRequest) -> LedgerDigestResponse, REPEATABLE;
     /// Returns the capacity of a node with a given instance type.
     capacity = Capacity(CapacityRequest) -> CapacityResponse, REPEATABLE;
@@ -283,7 +287,8 @@ calls! { Identities:
 }
 
 calls! { Checks:
-    /// Returns the history's hash at a revision, on the server that receives the call.
+    /// Returns the hash of the change history up to a given revision, as stored on the server that
+    /// receives the call.
     hash_at = HashAt(HashAtRequest) -> HashAtResponse, REPEATABLE;
     /// Lists the problems that can be repaired automatically.
     plan_repair = PlanRepair(PlanRepairRequest) -> PlanRepairResponse, REPEATABLE;
@@ -295,7 +300,8 @@ calls! { Checks:
     list_node_resources = ListNodeResources(ListNodeResourcesRequest) -> ListNodeResourcesResponse, REPEATABLE;
     /// Returns the resources that a new pod must request, and the nodes on which it can run.
     get_pod_placement = GetPodPlacement(GetPodPlacementRequest) -> GetPodPlacementResponse, REPEATABLE;
-    /// Returns which program currently reports the Kubernetes state, and how full the history is.
+    /// Returns which program currently reports the Kubernetes state, and how much of the change
+    /// history's capacity is used.
     get_load_test_status = GetLoadTestStatus(GetLoadTestStatusRequest) -> GetLoadTestStatusResponse, REPEATABLE;
     /// Lists the pods whose Kubernetes status still shows an address that they no longer have.
     list_former_holders = ListFormerHolders(ListFormerHoldersRequest) -> ListFormerHoldersResponse, REPEATABLE;
@@ -309,8 +315,8 @@ calls! { Sessions:
     /// Reports an address that the node's agent assigned by itself while the servers were
     /// unreachable.
     report_bind = ReportBind(ReportBindRequest) -> ReportBindResponse, REPEATABLE;
-    /// Reports the node's state for egress claims, and waits up to five seconds for new
-    /// assignments.
+    /// Reports which egress settings (fixed source addresses for pods) a node has applied. Waits up
+    /// to five seconds for the servers to assign new ones.
     sync_egress = SyncEgress(SyncEgressRequest) -> NodeEgress, REPEATABLE;
 }
 
@@ -322,14 +328,17 @@ calls! { Disks:
 calls! { Recovery:
     /// Returns the status of the most recent recovery.
     get_recovery = GetRecovery(GetRecoveryRequest) -> GetRecoveryResponse, REPEATABLE;
-    /// Reports all pods that are running on a node, on behalf of its agent, during a recovery.
+    /// Reports all pods that are running on a node. The node's agent calls this while the servers
+    /// are recovering their data.
     node_report = NodeReport(NodeReportRequest) -> ConfirmNodeResponse, REPEATABLE;
-    /// Confirms, on behalf of an administrator, that a node runs no pods other than those in the
-    /// ledger.
+    /// Confirms that a node runs no pods other than those in the servers' database. An
+    /// administrator calls this during a recovery.
     confirm_node = ConfirmNode(ConfirmNodeRequest, change) -> ConfirmNodeResponse, REPEATABLE;
-    /// Makes agents accept a cluster again after a recovery had replaced it.
+    /// Makes the agents accept these servers again, after a recovery had replaced them with a new
+    /// cluster of servers.
     reinstate = Reinstate(ReinstateRequest, change) -> GetRecoveryResponse, ONCE;
-    /// Allows a recovered cluster to change all of its ENIs.
+    /// Allows servers that were restored from a backup to change all of their cloud network
+    /// interfaces (ENIs).
     take_over = TakeOver(TakeOverRequest, change) -> GetRecoveryResponse, REPEATABLE;
 }
 
@@ -354,7 +363,7 @@ calls! { Usage:
     list_holders = ListHolders(ListHoldersRequest) -> ListHoldersResponse, REPEATABLE;
     /// Lists which pod held which address, and during which period.
     list_holdings = ListHoldings(ListHoldingsRequest) -> ListHoldingsResponse, REPEATABLE;
-    /// Lists the pods whose ADD one server has refused.
+    /// Lists the pods whose ADD was refused by the server that receives this call.
     list_refused_pods = ListRefusedPods(ListRefusedPodsRequest) -> ListRefusedPodsResponse, REPEATABLE;
     /// Sets the description of a vSwitch or a claim.
     set_description = SetDescription(SetDescriptionRequest, change) -> SetDescriptionResponse, REPEATABLE;
@@ -399,11 +408,11 @@ streams! {
     /// Streams a copy of the ledger's claims and settings. The deadline applies only to opening the
     /// stream.
     copy_ledger = RecoveryClient.copy_ledger(CopyLedgerRequest) -> CopyLedgerResponse;
-    /// Streams the nodes and the location of each address, followed by changes. The deadline
-    /// applies only to opening the stream.
+    /// Streams the list of nodes and the location of each address, followed by changes. The
+    /// deadline applies only to opening the stream.
     ///
-    /// The stream ends when its server stops being the leader. Call again with the last synced
-    /// revision, and the new leader continues from there.
+    /// The stream ends when its server stops being the leader. Call again with the revision of the
+    /// last update that was marked `synced`, and the new leader continues from there.
     watch_network = NetworkClient.watch(WatchNetworkRequest) -> NetworkUpdate;
     /// Streams the NetworkPolicy rules that a node must enforce, followed by changes. The deadline
     /// applies only to opening the stream.
@@ -433,9 +442,10 @@ impl Client {
 calls! { Flows:
     /// Lists the connections that were recorded in a period.
     list_flows = ListFlows(ListFlowsRequest) -> ListFlowsResponse, REPEATABLE;
-    /// Lists the pods that may have made connections from behind a node's address.
+    /// Lists the pods that may have made a connection whose source address was masqueraded as a
+    /// node's address.
     list_callers = ListCallers(ListCallersRequest) -> ListCallersResponse, REPEATABLE;
-    /// Sends an agent's answer to a flow query from the leader.
+    /// Sends an agent's answer to the leader's query about recorded connections (flows).
     answer_flow_query = Answer(FlowAnswer) -> FlowAnswerResponse, REPEATABLE;
     /// Returns a node's own flows, with the pods' names added.
     export_flows = Export(ExportFlowsRequest) -> ExportFlowsResponse, REPEATABLE;

@@ -12,8 +12,8 @@ pub struct Options {
     /// The servers' endpoints, each of the form "http://host:port", "https://host:port" or
     /// "unix:///path". At least one is required, and the first is tried first.
     pub endpoints: Vec<String>,
-    /// Maps a server's endpoint to the endpoint to connect to instead, for servers that are reached
-    /// through a tunnel or port forward.
+    /// For servers that are reached through a tunnel or port forward. Maps each such server's own
+    /// endpoint to the endpoint that the client should connect to instead.
     pub tunnels: BTreeMap<String, String>,
     /// A file that gives the current addresses of the endpoints' hosts. See [`crate::HostsFile`].
     pub hosts_file: Option<PathBuf>,
@@ -22,8 +22,10 @@ pub struct Options {
     /// The total time limit of each call, including retries. [`crate::Client::until`] overrides it.
     pub deadline: Duration,
     /// Whether to keep retrying until the deadline if no endpoint accepts a connection. The CNI
-    /// plugin needs that, whereas a person who mistyped an endpoint should get the error
-    /// immediately. A call waits for a leader election either way.
+    /// plugin needs that. A person who mistyped an endpoint should instead get the error
+    /// immediately.
+    ///
+    /// This setting does not affect leader elections: a call always waits for those.
     pub wait_for_server: bool,
     /// A W3C `traceparent` header to send unchanged with each call.
     pub traceparent: Option<String>,

@@ -28,7 +28,7 @@ pub trait PagedRequest: Clone {
 pub struct Rows<T> {
     /// The items, in the server's order.
     pub items: Vec<T>,
-    /// The ledger's revision when the last page was read.
+    /// The revision of the servers' database at the time when the last page was read.
     pub revision: u64,
 }
 

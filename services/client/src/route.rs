@@ -47,8 +47,8 @@ pub(crate) struct Failure {
 // === impl Route ===
 
 impl Route {
-    /// Creates a route to the server that the cluster knows as `name`, and that is reached at the
-    /// endpoint `called`.
+    /// Creates a route to a server. `name` is the server's endpoint as the cluster knows it.
+    /// `called` is the endpoint to connect to, which differs if there is a tunnel.
     pub(crate) fn new(
         name: &str,
         called: &str,
@@ -86,9 +86,11 @@ impl Route {
         self.has_answered.store(true, Ordering::Relaxed);
     }
 
-    /// Adds a hint about certificates to the reason why a connection broke, if the server has never
-    /// responded over TLS. With TLS 1.3, a server rejects our certificate only after the handshake,
-    /// and the connection may close before we read its alert.
+    /// Takes the reason why a connection broke, and adds advice to check the certificate if the
+    /// server has never responded over TLS.
+    ///
+    /// A rejected certificate can look like a broken connection. With TLS 1.3, the server rejects
+    /// it only after the handshake, and the connection may close before we read the alert.
     pub(crate) fn broken(&self, reason: String) -> String {
         let never_answered = !self.has_answered.load(Ordering::Relaxed);
         match self.own_file() {
@@ -105,8 +107,9 @@ impl Route {
         self.certificates.as_ref()?.own_file()
     }
 
-    /// Returns true if a leader hint from this server may be followed to `other`. Both must have
-    /// the same scheme, so that a hint never leads from TLS to an unencrypted connection.
+    /// Returns true if the client may follow this server's hint that `other` is the leader. Both
+    /// endpoints must have the same URL scheme, so that a hint never leads from TLS to an
+    /// unencrypted connection.
     pub(crate) fn may_lead_to(&self, other: &str) -> bool {
         let scheme = |name: &str| name.split(':').next().map(str::to_ascii_lowercase);
         scheme(&self.name) == scheme(other)
@@ -183,8 +186,8 @@ impl Route {
     }
 }
 
-/// Checks that an endpoint's port is a valid TCP port. A URI allows any digits there, and an
-/// invalid port would silently be replaced by the scheme's default.
+/// Checks that an endpoint's port is a valid TCP port. The URI parser accepts any digits as a port.
+/// Without this check, a port that is too large would silently be replaced by the scheme's default.
 fn check_port(name: &str) -> Result<(), String> {
     let rest = match name.split_once("://") {
         Some(("http" | "https", rest)) => rest,

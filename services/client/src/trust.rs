@@ -13,9 +13,9 @@ use x509_parser::time::ASN1Time;
 /// because the HTTP/2 library passes on only the message.
 const ALERT: &str = "received fatal alert: ";
 
-/// The HTTP/2 error that results when a TLS server answers an unencrypted request. The first bytes
-/// of its alert look like a frame of 1.3 MB. A response in an older HTTP version causes the same
-/// error.
+/// The HTTP/2 error that we get if we send an unencrypted request to a TLS server. The server
+/// replies with a TLS alert, whose first bytes look like an HTTP/2 frame of 1.3 MB. A response in
+/// an older HTTP version causes the same error.
 const ALERT_AS_FRAME: &str = "frame with invalid size";
 
 /// The part of our error message that shows that a server rejected our certificate as revoked.
