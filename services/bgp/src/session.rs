@@ -1,5 +1,5 @@
-//! The state machine of one BGP session, from its OPEN until its first error. It does no I/O, and
-//! is given the received bytes and the current time.
+//! The state machine of one BGP session, from its OPEN until its first error. It does no I/O. The
+//! caller passes in the received bytes and the current time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -32,8 +32,8 @@ pub struct Export {
     pub attributes: Attributes,
     /// The candidate next hops. The first one of each IP family is used.
     pub next_hops: Vec<IpAddr>,
-    /// The address families that other peers also cover, so it is no error if this router does not
-    /// support them.
+    /// The address families whose routes other peers also receive. It is not an error if this
+    /// router does not support them.
     pub optional: BTreeSet<Family>,
     /// The address families to offer in the OPEN. A running session cannot add one.
     pub families: BTreeSet<Family>,
@@ -52,7 +52,8 @@ pub struct Session {
     output: Encoder,
     opened_at: Instant,
     received_at: Instant,
-    /// The time at which the socket last accepted bytes, or at which the pending output was queued.
+    /// The time at which the socket last accepted bytes. It is also reset when new output is queued
+    /// after the buffer was empty.
     sent_at: Instant,
     export: Export,
     /// The routes that the router has been sent (Adj-RIB-Out), by address family. A family has no
@@ -73,8 +74,9 @@ impl Export {
             .find(|hop| Family::of(*hop) == family)
     }
 
-    /// Derives a router ID: the IPv4 next hop, or else a hash of the IPv6 one. The hash is made to
-    /// look like a unicast address, because some routers require that.
+    /// Derives a BGP router ID. This is the IPv4 next hop if there is one, and otherwise a hash of
+    /// the IPv6 next hop. The hash is made to look like a unicast address, because some routers
+    /// require that.
     fn router_id(&self) -> Ipv4Addr {
         let octets = match self.next_hop(Family::Ipv4).or(self.next_hop(Family::Ipv6)) {
             Some(IpAddr::V4(address)) => return address,
@@ -280,8 +282,8 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the routes to announce in this address family. If the session cannot carry them,
-    /// returns none and records the reason.
+    /// Returns the routes to announce in this address family. If the session cannot carry that
+    /// family, returns no routes and records the reason in `gap`.
     fn wanted(&mut self, family: Family) -> Routes {
         let mut routes = Routes::clone(&self.export.routes);
         routes.retain(|prefix, _| {

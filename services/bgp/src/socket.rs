@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use crate::config::{Password, Peer};
 use crate::error::Error;
 
-/// The timeout for connecting to a router. A wrong password shows up only as this timeout, because
-/// the router drops such packets silently.
+/// The timeout for connecting to a router. A wrong password also causes this timeout, because the
+/// router silently drops packets with a wrong signature.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 /// How long to wait for the router to close its side of the connection.
 const CLOSE_WITHIN: Duration = Duration::from_secs(2);
@@ -49,8 +49,8 @@ pub async fn connect(
             .map_err(|error| Error::Password(error.to_string()))?;
     }
     if let Some(priority) = priority {
-        // Ignore a failure. It happens only without CAP_NET_ADMIN, and then the host cannot watch
-        // packets for their priority either.
+        // Ignore a failure, which happens only without CAP_NET_ADMIN. The priority is then not
+        // needed, because the host also needs that capability to watch packets for it.
         let _ = setsockopt(&socket, Priority, &priority.cast_signed());
     }
     socket

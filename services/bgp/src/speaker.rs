@@ -31,8 +31,9 @@ const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(8);
 /// How often a running session checks whether the host's next-hop addresses have changed.
 const NEXT_HOPS_EVERY: Duration = Duration::from_secs(10);
-/// How often to check for another program that connects to the same router. The host delays such a
-/// connection for one second, and we must yield well within that time.
+/// How often to check for another program that connects to the same router. The host holds such a
+/// connection back for one second, to give us time to close our session. So we must notice it well
+/// within that second.
 const RIVALS_EVERY: Duration = Duration::from_millis(250);
 /// The pause before trying again after yielding to another program.
 const RETRY_BESIDE_RIVAL: Duration = Duration::from_secs(1);
@@ -40,9 +41,11 @@ const RETRY_BESIDE_RIVAL: Duration = Duration::from_secs(1);
 /// reads.
 const READ_BYTES: usize = 16 * 1024;
 
-/// Runs the BGP speaker, and applies each change of `config`, until the configuration is final or
-/// its sender is dropped. No Cease is sent when this ends or is dropped, so routers treat that as a
-/// restart.
+/// Runs the BGP speaker, and applies each change of `config`. Returns when a configuration has
+/// `is_final` set, or when the sender of `config` is dropped.
+///
+/// The speaker sends no Cease notification when it returns or is dropped. Routers therefore treat
+/// its exit as a graceful restart.
 pub async fn run(mut config: Receiver<Config>, host: Arc<dyn Host>) {
     let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
     while !config.borrow_and_update().is_final {
@@ -74,11 +77,11 @@ struct PeerTask {
     name: String,
     config: Receiver<Config>,
     host: Arc<dyn Host>,
-    /// True until this task has established its first session. It is sent as graceful restart's
-    /// restart state bit.
+    /// True until this task has established its first session. It is sent to the router as the
+    /// "restart state" bit of BGP graceful restart.
     has_restarted: bool,
     precedence: Precedence,
-    /// The number of times that the router has refused our offered address families since the last
+    /// How many times the router has refused the address families that we offered, since the last
     /// established session.
     refusals: usize,
 }
@@ -87,8 +90,8 @@ struct Connection {
     stream: TcpStream,
     local: IpAddr,
     next_hops: Vec<IpAddr>,
-    /// The address families that were needed or offered when the connection was opened. Needing any
-    /// other one requires a new session.
+    /// The address families that we needed or offered when the connection was opened. If we later
+    /// need another family, we must open a new session.
     families: BTreeSet<Family>,
     session: Session,
 }
@@ -278,8 +281,9 @@ impl PeerTask {
             .get(&self.name)
             .filter(|(now, _)| now == peer)?;
         let own = Family::of(peer.address.ip());
-        // A family is optional if another peer in the same AS carries its subnets over that family.
-        // Many routers use one session for each family.
+        // An IP family is optional for this peer if another peer takes care of it. That other peer
+        // must be in the same AS, be connected over that family, and receive the same subnets. Many
+        // routers use a separate session for each family.
         let is_optional = |family: &Family| {
             *family != own
                 && config.peers.values().any(|(other, its)| {

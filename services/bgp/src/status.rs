@@ -1,4 +1,5 @@
-//! The status of a BGP peer as shown to administrators, which stays steady across reconnects.
+//! The status of a BGP peer, as shown to administrators. It is kept from flickering while the
+//! speaker reconnects.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -6,13 +7,14 @@ use tracing::{info, warn};
 
 use crate::error::Error;
 
-/// How long a specific error stays displayed while the router only refuses connections. After an
-/// error, BIRD refuses a neighbour for up to five minutes.
+/// How long we keep showing a session's original error while the router just refuses our new
+/// connections. This is long enough for BIRD, which refuses a neighbour for up to five minutes
+/// after an error.
 const CAUSE_LASTS: Duration = Duration::from_secs(330);
 /// The number of short-lived sessions after which a peer counts as flapping.
 const FLAPPING_FROM: usize = 2;
 /// The maximum number of different errors that are logged for a peer until its session is stable.
-/// It stops a router with ever new errors from filling the log or the memory.
+/// Without a limit, a router that keeps causing new errors could fill the log or the memory.
 const LOGGED_MAX: usize = 16;
 
 /// The state of a BGP session. The variants have their names from RFC 4271, and `Debug` prints
@@ -82,9 +84,11 @@ impl<F: Fn(Status)> Reporter<F> {
         reporter
     }
 
-    /// Publishes a session's new state. After a failure, intermediate states are skipped until a
-    /// session is established, because each change causes a report to the servers. A flapping
-    /// session keeps showing its last error, which would otherwise be visible only briefly.
+    /// Publishes a session's new state.
+    ///
+    /// After a failure, nothing is published until a session is established again, because each
+    /// change causes a report to the Berth servers. If the session is flapping, its last error is
+    /// still shown while it is up. Otherwise that error would be visible only briefly.
     pub fn progress(&mut self, mut progress: Progress, is_stable: bool) {
         self.is_stable = is_stable;
         if is_stable {
@@ -112,8 +116,8 @@ impl<F: Fn(Status)> Reporter<F> {
             return self.show(Progress::default());
         }
         if error.is_rival() {
-            // Do not count yielding to another program as flapping, so that the next session does
-            // not keep showing that error.
+            // A session that we gave up for another program does not count as flapping. Otherwise
+            // the next session would keep showing this error.
             self.flaps = 0;
         }
         if std::mem::take(&mut self.is_stable) {

@@ -3,8 +3,10 @@
 use std::env;
 use std::path::PathBuf;
 
-/// Returns the path of `berthd`: the value of the variable `BERTHD`, or else the file next to this
-/// program, or else the bare name for a search of `PATH`.
+/// Returns the path of `berthd`. It uses the first of these that exists:
+/// - the path in the environment variable `BERTHD`,
+/// - a file named `berthd` next to this program,
+/// - the bare name "berthd", which is then searched for in `PATH`.
 pub fn berthd() -> PathBuf {
     if let Some(said) = env::var_os("BERTHD") {
         return said.into();

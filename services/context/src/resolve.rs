@@ -10,8 +10,10 @@ use crate::error::Error;
 use crate::file::{Context, Contexts};
 
 impl Context {
-    /// Fills in the settings that the command line leaves open, from the context `name` or else the
-    /// current one. `matches` must have the arguments `endpoints`, `tls_ca` and `tls_cert`.
+    /// Fills in the connection settings that the command line does not set. They come from the
+    /// saved context `name`, or from the current context if `name` is `None`.
+    ///
+    /// `matches` must have the arguments `endpoints`, `tls_ca` and `tls_cert`.
     pub fn resolve(mut self, name: Option<&str>, matches: &ArgMatches) -> Result<Self, Error> {
         let outranked = name.map_or(ValueSource::DefaultValue, |_| ValueSource::EnvVariable);
         let is_open = |id| matches.value_source(id) <= Some(outranked);

@@ -1,5 +1,5 @@
-//! Connects to the trace collector by looking its name up in a hosts file. Berth starts before the
-//! cluster's DNS, so it cannot rely on DNS to resolve a Service's name.
+//! Connects to the trace collector, and looks the collector's name up in a hosts file. Berth starts
+//! before the cluster's DNS, so it cannot rely on DNS to resolve a Service's name.
 
 use std::error::Error;
 use std::io;

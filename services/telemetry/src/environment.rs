@@ -1,6 +1,6 @@
-//! Reads the standard `OTEL_*` environment variables that the OpenTelemetry library leaves to its
-//! caller. The library itself reads the others: headers, timeout, compression, sampler, limits,
-//! batching and the resource.
+//! Reads the standard `OTEL_*` environment variables that the OpenTelemetry library does not read
+//! itself. The library handles those for headers, timeout, compression, sampler, limits, batching
+//! and the resource.
 
 use std::env::var;
 
@@ -27,8 +27,8 @@ pub fn value(name: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// Returns an OTLP exporter setting, from the variable for traces or else from the one for all
-/// signals.
+/// Returns a setting of the OTLP exporter. It reads `OTEL_EXPORTER_OTLP_TRACES_<name>`, and falls
+/// back to `OTEL_EXPORTER_OTLP_<name>`.
 pub fn exporter(name: &str) -> Option<String> {
     let own = value(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"));
     own.or_else(|| value(&format!("OTEL_EXPORTER_OTLP_{name}")))
@@ -58,9 +58,9 @@ pub fn wish() -> Wish {
     }
 }
 
-/// Builds the TLS configuration for an https collector. It trusts the CA in `…_CERTIFICATE`, or
-/// else the system's CAs. If `…_CLIENT_CERTIFICATE` and `…_CLIENT_KEY` are set, they are used as
-/// the client's identity.
+/// Builds the TLS configuration for an https collector, from the `OTEL_EXPORTER_OTLP_*` variables.
+/// It trusts the CA in the variable `…_CERTIFICATE`, or else the system's CAs. If
+/// `…_CLIENT_CERTIFICATE` and `…_CLIENT_KEY` are set, they are used as the client's identity.
 pub fn tls() -> Result<ClientTlsConfig, String> {
     let read = |name: &str| {
         let path = exporter(name);

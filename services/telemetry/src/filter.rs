@@ -1,7 +1,7 @@
 //! Parses log filters. The syntax is that of `RUST_LOG`, but common mistakes are caught.
 //!
-//! `RUST_LOG` treats any word that is not a level as a module name, so a filter such as "verbose"
-//! or "warnings" would silence all output. Here it is an error.
+//! `RUST_LOG` treats any word that is not a level as a module name. So a filter such as "verbose"
+//! or "warnings" would silence all output. This module reports such a filter as an error.
 
 mod released;
 
@@ -39,8 +39,8 @@ pub(crate) fn read(said: Option<&str>) -> Result<EnvFilter, FilterError> {
 
 /// Validates a log filter, and normalizes it into the syntax that `EnvFilter` expects.
 fn clean(filter: &str) -> Result<String, FilterError> {
-    // Pass a filter with span fields through unchanged, because those contain commas too, as in
-    // "berthd[allocate{pod=a,node=b}]=debug".
+    // If the filter has span fields, as in "berthd[allocate{pod=a,node=b}]=debug", pass it through
+    // unchanged. The fields contain commas, so we cannot simply split the filter at each comma.
     if filter.contains('[') {
         return Ok(filter.trim().to_owned());
     }
@@ -88,7 +88,8 @@ impl Directive {
             None if part.starts_with(OURS) => (Some(part), "trace"),
             None => return None,
         };
-        // Accept a program's name such as berth-agent for its log target, berth_agent.
+        // Replace "-" with "_", so that a program's name such as berth-agent matches its log
+        // target, berth_agent.
         let target = target.map(|target| target.replace('-', "_"));
         let is_path = |name: &str| {
             let parts = name.split("::");

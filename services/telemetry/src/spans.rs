@@ -21,15 +21,15 @@ use crate::{Error, Options, collector};
 /// How long to wait at shutdown for the remaining spans to be exported. It allows for a slow
 /// collector without delaying the exit too much.
 const FINISH_WITHIN: Duration = Duration::from_secs(5);
-/// The maximum number of spans that are queued while the collector is slow, which take about 20 MB.
-/// Further spans are dropped, and counted by the library.
+/// The maximum number of spans that are queued while the collector is slow. A full queue takes
+/// about 20 MB. Further spans are dropped, and the library counts them.
 const QUEUE_SPANS: usize = 32_768;
 /// The maximum number of spans in one export request. A collector accepts requests of up to 4 MiB.
 const BATCH_SPANS: usize = 2_048;
 /// How often spans are exported, which is how long it takes for a new trace to become visible.
 const SEND_EVERY: Duration = Duration::from_secs(1);
-/// The prefix of our crates' targets. Only their spans are exported, because the exporter's own
-/// HTTP/2 spans would cause an endless loop.
+/// The prefix of the log targets of Berth's own crates. Only spans from those crates are exported.
+/// Exporting the exporter's own HTTP/2 spans would cause an endless loop.
 const OURS: &str = "berth";
 /// The prefix of the service name that the OpenTelemetry library uses if none is configured.
 const UNKNOWN_SERVICE: &str = "unknown_service";
@@ -81,8 +81,9 @@ impl Exporter {
         }
     }
 
-    /// Starts the exporter that the `OTEL_*` variables describe. An invalid setting only disables
-    /// the export, because the variables may be meant for other programs too.
+    /// Starts the exporter that the `OTEL_*` variables describe. An invalid setting disables the
+    /// export, but does not stop the program. The variables may have been set for other programs
+    /// too.
     fn wished(options: &Options) -> Started {
         let built = match environment::wish() {
             Wish::Nowhere => return Started::default(),
@@ -153,9 +154,10 @@ impl Exporter {
     }
 }
 
-/// Returns true for the spans and events to export: our crates' spans of any level, and their
-/// events at INFO or more severe. The log filter does not apply here, and this filter is installed
-/// only if traces are exported.
+/// Decides what is exported to the trace collector. Returns true for all spans of Berth's crates,
+/// and for their events at level INFO or more severe.
+///
+/// This is independent of the log filter, and is used only if traces are exported.
 fn wanted(metadata: &Metadata<'_>) -> bool {
     let is_wanted = metadata.is_span() || *metadata.level() <= Level::INFO;
     is_wanted && metadata.target().starts_with(OURS)

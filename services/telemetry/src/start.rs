@@ -24,8 +24,8 @@ pub struct Options {
     /// The format of the log lines on stderr.
     pub format: Format,
     /// The OTLP/gRPC endpoint to export spans to, such as "http://127.0.0.1:4317" or an https URL.
-    /// An empty string disables the export. If `None`, the `OTEL_*` variables decide, and the
-    /// export is off without them.
+    /// An empty string disables the export. If `None`, the endpoint comes from the `OTEL_*`
+    /// variables, and nothing is exported if they are not set.
     pub otlp_endpoint: Option<String>,
     /// A file in /etc/hosts format that may give the trace collector's address. It is reread for
     /// each connection.
@@ -95,8 +95,8 @@ fn lines<S>(format: Format) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: tracing::Subscriber + for<'span> tracing_subscriber::registry::LookupSpan<'span>,
 {
-    // Do not report errors in writing a log line. They occur when stderr's reader has gone, as when
-    // journald restarts, so the report could not be written either.
+    // Do not report a failure to write a log line. It happens when the reader of stderr is gone, as
+    // when journald restarts. The report would also go to stderr, and fail in the same way.
     let layer = { fmt::layer().with_writer(std::io::stderr) }.log_internal_errors(false);
     match format {
         Format::Human => Box::new(layer.with_ansi(std::io::stderr().is_terminal())),

@@ -17,9 +17,11 @@ pub struct SpanParent {
     pub sampled: bool,
 }
 
-/// Parses a `traceparent` header ("00-<32 hex>-<16 hex>-<2 hex>"). Returns `None` for values that
-/// the W3C recommendation (§3.2) says to ignore: wrong lengths, upper case, zero IDs, or version
-/// ff. For a newer version, only the known fields are read.
+/// Parses a `traceparent` header ("00-<32 hex>-<16 hex>-<2 hex>").
+///
+/// Returns `None` for values that the W3C recommendation (§3.2) says to ignore: wrong lengths,
+/// upper case, zero IDs, or version ff. If the header has a newer version than 00, only the fields
+/// that we know are read.
 pub fn remote_parent(traceparent: &str) -> Option<SpanParent> {
     let mut parts = traceparent.trim().split('-');
     let version = hex::<1>(parts.next()?)?[0];
