@@ -1,9 +1,9 @@
-//! The leader's in-memory state about nodes: each agent's last session renewal and reports, and the
-//! boot IDs with which each container runtime has called.
+//! The leader's in-memory state about nodes. It records each agent's last session renewal and
+//! reports, and the boot IDs in the calls of each container runtime.
 //!
-//! None of this is in the raft log. A new leader starts empty, so every session gets a full
-//! lifetime from the start of the term. This module only detects expiries. The ledger decides
-//! whether a session ends, and what that frees.
+//! None of this is in the raft log. A new leader starts with no state, so it gives every session a
+//! full lifetime from the start of its term. This module only detects that a session has run out.
+//! The ledger decides whether the session ends, and which addresses that frees.
 
 mod agent_version;
 mod boots;
@@ -63,8 +63,8 @@ pub struct Sessions {
     clock: Arc<dyn Clock>,
     times: Times,
     state: Arc<Mutex<SessionsState>>,
-    /// The networks whose bridge is their pods' gateway. This is kept across leader terms, because
-    /// a network's plugin does not change with the leader.
+    /// The networks that use a bridge as their pods' gateway. This is kept across leader terms,
+    /// because a network's CNI plugin does not change with the leader.
     bridges: Arc<Mutex<Bridges>>,
     missing_enis: Arc<Mutex<BTreeMap<NodeName, MissingEnis>>>,
 }
@@ -101,18 +101,19 @@ impl Sessions {
         self.all_missing_enis().clear();
     }
 
-    /// Extends a session. Call this before confirming the leadership and replying to the agent, so
-    /// that a session never expires after its renewal was acknowledged. Fails while the session's
-    /// expiry is being proposed.
+    /// Extends a session. Fails if the session's expiry is already being proposed.
+    ///
+    /// Call this first, before confirming the leadership and replying to the agent. That order
+    /// ensures that a session never expires right after the agent was told that it was renewed.
     pub fn extend(&self, session: SessionEpoch) -> Result<(), Failure> {
         let now_ms = self.clock.now_ms();
         let heard = self.state().hear(session, now_ms);
         Self::heard(heard)
     }
 
-    /// Extends a session like [`Self::extend`], and records the renewal's timestamp. `sent_at_ms`
-    /// is the time since boot that the agent saved on the node for this renewal, or 0 if it saved
-    /// none.
+    /// Extends a session like [`Self::extend`], and records the renewal's timestamp. The agent
+    /// saves that timestamp on its node, as a time since boot, and sends it as `sent_at_ms`. The
+    /// value is 0 if the agent saved none.
     pub fn record_renewal(&self, session: SessionEpoch, sent_at_ms: u64) -> Result<(), Failure> {
         let now_ms = self.clock.now_ms();
         let heard = self.state().record_renewal(session, sent_at_ms, now_ms);
@@ -139,16 +140,18 @@ impl Sessions {
         self.state().due(open, now_ms, self.times)
     }
 
-    /// Copies from the ledger whether the session has a long lease, which extends its lifetime. A
-    /// lag of a few seconds is harmless, because no session expires that quickly.
+    /// Records whether the session has a long lease, which extends its lifetime. The flag is copied
+    /// from the ledger. It may lag by a few seconds, which is harmless because no session expires
+    /// that quickly.
     pub(crate) fn follow_lease(&self, session: &Session) {
         let now_ms = self.clock.now_ms();
         let is_long = session.long_lease.is_some();
         self.state().set_long_lease(session.epoch, is_long, now_ms);
     }
 
-    /// Sets the nodes whose certificates are revoked or expired, with their open sessions. These
-    /// nodes cannot renew, so their silence must not expire a session or free any address.
+    /// Sets the nodes whose certificates are revoked or expired, each with its open session. The
+    /// agents of these nodes may be running, but cannot renew their sessions. So the missing
+    /// renewals must not expire a session or free any address.
     pub fn lock_out(&self, nodes: BTreeMap<NodeId, Option<SessionEpoch>>) {
         self.state().locked_out = nodes;
     }
@@ -207,8 +210,9 @@ impl Sessions {
         self.state().runtime_heard_at_ms.insert(node, now_ms);
     }
 
-    /// Returns how long the node's runtime has been calling only from a later boot than `boot`.
-    /// Returns `None` if `boot` may still be the current one.
+    /// Checks whether the node has rebooted since `boot`. Returns how long its container runtime
+    /// has been calling only from a later boot. Returns `None` if `boot` may still be the current
+    /// one.
     pub(crate) fn over_for(&self, node: NodeId, boot: &BootId) -> Option<u64> {
         let now_ms = self.clock.now_ms();
         self.state().boots.over_for(node, boot, now_ms)
@@ -255,27 +259,30 @@ impl Sessions {
         self.state().clear_unconfirmed(generation);
     }
 
-    /// Records which allocations' addresses are still active on the agent's node. This confirms the
-    /// release of all others. `None` means that the agent is too old to report this.
+    /// Records the agent's list of allocations whose addresses are still active on its node. Any
+    /// released allocation that is not in the list thereby counts as confirmed. `open` is `None` if
+    /// the agent is too old to send the list.
     pub fn report_open(&self, session: SessionEpoch, open: Option<&[Generation]>) {
         self.state().keeps_open(session, open);
     }
 
-    /// If a released allocation's address may still be active on its old node, returns that agent's
-    /// session and the longest remaining wait.
+    /// Checks whether a released allocation's address may still be active on its old node. If so,
+    /// returns the session of that node's agent, and the longest time that a new pod may still have
+    /// to wait.
     pub fn unconfirmed_release(&self, generation: Generation) -> Option<UnconfirmedRelease> {
         let now_ms = self.clock.now_ms();
         self.state().doubted(generation, now_ms, self.times)
     }
 
-    /// Records a confirmed renewal by the agent in the boot `speaks`. This proves that any other
-    /// boot which has already asked for the same node is a different machine.
+    /// Records a confirmed session renewal from the agent whose boot ID is `speaks`. Another boot
+    /// may already have asked for the same node. This renewal proves that such a boot is on a
+    /// different machine.
     pub fn renewed(&self, speaks: &BootId, sent_at_ms: u64) {
         self.state().renewed(speaks, sent_at_ms);
     }
 
-    /// Checks whether `claimant`, an agent with a new boot ID, may take over the node from the boot
-    /// `speaks`. `session` is that boot's session, if it is still open.
+    /// Checks whether `claimant`, an agent with a new boot ID, may take over a node. `speaks` is
+    /// the node's current boot ID, and `session` is the session of that boot, if it is still open.
     pub fn follow(
         &self,
         (speaks, session): (&BootId, Option<SessionEpoch>),
@@ -286,21 +293,21 @@ impl Sessions {
         self.state().follow(last, claimant, now_ms, self.times)
     }
 
-    /// Records that a machine with a different identity has asked for the node whose current boot
-    /// is `speaks`.
+    /// Records that a machine with a different identity has asked for a node's session. `speaks` is
+    /// the node's current boot ID.
     pub fn refuse(&self, speaks: &BootId, claimant: &Claimant) {
         let now_ms = self.clock.now_ms();
         self.state().refuse(speaks, claimant, now_ms);
     }
 
-    /// Forgets the machines that competed with the boot `before`, because another boot has taken
-    /// over its node.
+    /// Called when a new boot has taken over a node from the boot `before`. Forgets the other
+    /// machines that had competed with the old boot for that node.
     pub fn settle(&self, before: &BootId) {
         self.state().settle(before);
     }
 
-    /// Returns the boot IDs that certainly belong to other machines than the boot `speaks`, so that
-    /// the ledger can record them.
+    /// Returns the boot IDs of other machines that have certainly asked for the same node as the
+    /// boot `speaks`. The caller records them in the ledger.
     pub fn known_clones(&self, speaks: &BootId) -> Vec<BootId> {
         self.state().known_clones(speaks)
     }
@@ -334,7 +341,8 @@ impl Sessions {
         self.bridges.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks the agents to return these lent addresses, and temporarily stops lending them.
+    /// Asks the agents to return the selected addresses, which were lent to them. For a while,
+    /// these addresses are not lent out again.
     pub fn recall(&self, lent: Lent) {
         let now_ms = self.clock.now_ms();
         self.state().wanted.add(lent, now_ms);

@@ -67,7 +67,8 @@ pub struct Term {
     pub pooled: RefCell<BTreeMap<NodeId, Arc<dyn NodeRecipient>>>,
     /// Maps each claim to the nodes that have an ADD waiting for it.
     pub watchers: RefCell<HashMap<ClaimName, BTreeSet<NodeId>>>,
-    /// The router, which checks whether the current pod of an awaited claim is gone.
+    /// The router. Actors ask it to check whether the pod that holds a claim is gone, when another
+    /// pod is waiting for that claim.
     pub router: Arc<dyn Recipient<ClaimAwaited>>,
     /// The actor that makes cloud API calls, or `None` if it has not been started.
     pub cloud: RefCell<Option<Arc<dyn CloudRecipient>>>,

@@ -1,9 +1,10 @@
-//! Tracks the boot IDs with which each node's container runtime has called. On a node without an
-//! agent, this is the only sign of a reboot.
+//! Tracks the boot IDs in the CNI calls of each node's container runtime. On a node without an
+//! agent, a new boot ID is the only sign of a reboot.
 //!
-//! Boot IDs have no order. But a machine is in only one boot at a time, and each call includes the
-//! uptime, which shows when it was made. A boot has ended if another one started after its last
-//! call. If it then makes a new call, two machines are using the node's name.
+//! Boot IDs do not show which boot came first. However, a machine is in only one boot at a time,
+//! and each call includes the machine's uptime. The uptime shows when the boot started and when the
+//! call was made. A boot has ended if another boot started after its last call. If the ended boot
+//! then makes a new call, two machines must be using the node's name.
 
 use berth_domain::id::{BootId, NodeId};
 use berth_domain::row::Allocation;
@@ -15,15 +16,15 @@ const BOOTS_MAX: usize = 8;
 /// Two boot IDs whose start times are this close belong to the same kernel, because no machine
 /// reboots that fast. One kernel can show several boot IDs, for example in containers.
 const SAME_KERNEL_MS: u64 = 1_000;
-/// How long a new boot must keep calling to count as the successor of a boot from which this leader
-/// has never received a call.
+/// This leader may never have received a call from a node's previous boot. In that case, a new boot
+/// counts as its successor only after making calls for this long.
 const SPEAKS_FOR_MS: u64 = 5_000;
-/// The allowance for a call's time in transit. A boot's estimated start time is too late by the
-/// transit time of its fastest call.
+/// The time allowed for a call to travel to the leader. A boot's start time is estimated from its
+/// calls, so the estimate is late by the travel time of the fastest call.
 const TRANSIT_MS: i64 = 2_000;
-/// The longest time for which a call is rejected as coming from before a reboot. No call is older
-/// than the longest deadline, and the limit keeps a boot whose clock was paused from being rejected
-/// forever.
+/// How long after a reboot calls from the old boot are rejected as late. No real call can be older
+/// than this, because it is the longest deadline. Without a limit, a machine whose clock was paused
+/// could be rejected forever.
 const LATE_MS_MAX: u64 = 120_000;
 
 /// The boot in which a CNI call was made, and the machine's uptime at that moment.
@@ -50,8 +51,8 @@ struct Boot {
     first_ms: Option<u64>,
     last_ms: Option<u64>,
     first_add_ms: Option<u64>,
-    /// True if this boot has called since it was last reported as a second machine with the node's
-    /// name.
+    /// True if this boot has made a call since the last warning that named it as one of two
+    /// machines with the same node name.
     is_unreported: bool,
 }
 
@@ -81,8 +82,9 @@ impl Boots {
         });
     }
 
-    /// Records a call. If it is a new call from a boot that a newer boot had replaced, returns that
-    /// newer boot's ID, because two machines then use the node's name.
+    /// Records a CNI call, and detects two machines that share the node's name. The sign of that is
+    /// a new call from a boot that a newer boot had already replaced. In that case, this returns
+    /// the ID of the newer boot.
     pub fn hear(&mut self, node: NodeId, call: Call<'_>, now_ms: u64) -> Option<BootId> {
         if call.boot.as_bytes().is_empty() {
             return None;
@@ -122,8 +124,8 @@ impl Boots {
         true
     }
 
-    /// Returns the ID of a newer boot if this call was made before that boot's first ADD, and
-    /// merely arrived late.
+    /// Detects a call that arrived late, after the node had rebooted. If the call was made before
+    /// the first ADD of a newer boot, returns the ID of that boot.
     pub fn overtaken_by(&self, node: NodeId, call: Call<'_>, now_ms: u64) -> Option<BootId> {
         let mut newer = self.nodes.get(&node)?.iter();
         let own = newer.find(|boot| boot.id == *call.boot)?;
@@ -137,7 +139,7 @@ impl Boots {
         boots.find(|boot| boot.id == *id)?.last_ms
     }
 
-    /// Returns the time since a successor of the boot `id` first called, or `None` if `id` may
+    /// Returns how long ago a later boot than `id` made its first call. Returns `None` if `id` may
     /// still be the node's current boot.
     pub(crate) fn over_for(&self, node: NodeId, id: &BootId, now_ms: u64) -> Option<u64> {
         let boots = self.nodes.get(&node)?;
@@ -164,8 +166,8 @@ impl Boot {
         }
     }
 
-    /// Returns true if `call` may have been made before the `other` boot's call arrived at
-    /// `heard_ms`.
+    /// Returns true if `call`, which comes from this boot, may have been made before `heard_ms`.
+    /// That is the time at which a call from the `other` boot arrived.
     fn called_before(&self, call: Call<'_>, other: &Self, heard_ms: u64, now_ms: u64) -> bool {
         let made_ms = self.started_ms.saturating_add(signed(call.uptime_ms));
         made_ms <= signed(heard_ms).max(other.started_ms + TRANSIT_MS)

@@ -21,7 +21,7 @@ pub struct FenceReport {
     pub probes: BTreeMap<String, bool>,
 }
 
-/// An agent's most recent report on fences.
+/// An agent's most recent report on the old pods that it has cut off from the network.
 #[derive(Debug)]
 pub(super) struct LastReport {
     pub report: Arc<FenceReport>,
@@ -30,8 +30,8 @@ pub(super) struct LastReport {
 }
 
 impl Sessions {
-    /// Stores an agent's report on fences, replacing its previous one. Returns the nodes that the
-    /// agent should probe.
+    /// Stores an agent's report on the old pods that it has cut off, replacing its previous report.
+    /// Returns the nodes that the agent should probe.
     pub fn report_fences(&self, session: SessionEpoch, report: Arc<FenceReport>) -> Vec<NodeName> {
         let now_ms = self.clock.now_ms();
         let mut state = self.state();
@@ -50,8 +50,8 @@ impl Sessions {
         Some(Arc::clone(&self.state().fences.get(&session)?.report))
     }
 
-    /// Returns true if the agent has been unable to drop fenced pods' packets for longer than it
-    /// takes to load its routes.
+    /// Returns true if the agent has been reporting for a while that it cannot drop old pods'
+    /// packets. A short time does not count, because a starting agent must first load its routes.
     pub(crate) fn has_long_been_unable_to_drop(&self, session: SessionEpoch) -> bool {
         let now_ms = self.clock.now_ms();
         let is_lasting = |last: &LastReport| {
@@ -60,8 +60,8 @@ impl Sessions {
         self.state().fences.get(&session).is_some_and(is_lasting)
     }
 
-    /// Returns true if the session's renewal is overdue. Only the time during which this leader was
-    /// serving counts.
+    /// Returns true if the session's renewal is overdue. Time only counts while this server was the
+    /// leader and its process was running.
     pub(crate) fn is_overdue(&self, session: SessionEpoch) -> bool {
         self.left(session).is_some() && !self.speaks(session)
     }

@@ -8,11 +8,13 @@ use berth_domain::id::{BootId, MachineId, NodeId, SessionEpoch};
 use berth_domain::row::{Allocation, Node};
 use berthd_replica::failure::Failure;
 
-/// How long a rejected second machine is reported. This is short, because the machine has done no
-/// harm, and its runtime will soon call again if it is still there.
+/// How long `berthctl check` reports a second machine that was rejected for using a node's name.
+/// The time is short, because the machine has done no harm. If it is still there, its runtime will
+/// soon call again and renew the report.
 const REFUSED_SHOWN_MS: u64 = 60_000;
-/// How long a boot is reported that called again after it was considered ended. Its pods may have
-/// lost their addresses, so the alert must have time to fire.
+/// How long `berthctl check` reports a boot that made a new call after Berth had considered it
+/// ended. The pods of that boot may have lost their addresses, so the report must last long enough
+/// to trigger an alert.
 const RETURNED_SHOWN_MS: u64 = 900_000;
 
 #[derive(Debug)]
@@ -61,8 +63,9 @@ impl Sessions {
         Err(Failure::AnotherMachine { why })
     }
 
-    /// Tracks the wait for the agent of a session that a recovery has ended. Returns true once the
-    /// agent has not appeared for a whole session lifetime since the first call of this method.
+    /// A recovery ends all sessions, and the leader then waits for their agents to come back. The
+    /// first call of this method starts a timer for the given session. It returns true once the
+    /// agent has been absent for a whole session lifetime.
     pub fn await_agent(&self, session: SessionEpoch, has_leases: bool) -> bool {
         let now_ms = self.served_ms().unwrap_or(0);
         let wait_ms = if has_leases {
@@ -79,9 +82,9 @@ impl Sessions {
         self.state().awaited_since_ms.remove(&session);
     }
 
-    /// Records the boot of a call that may come from the node's own machine, and warns if it
-    /// reveals two machines with the same node name. `rows` are the node's allocations at the
-    /// ledger time `ledger_ms`.
+    /// Records the boot ID of a call that may come from the node's own machine. Logs a warning if
+    /// the call shows that two machines use the same node name. `rows` are the node's allocations
+    /// at the ledger time `ledger_ms`.
     pub(crate) fn record_boot<'a>(
         &self,
         node: &Node,
@@ -114,8 +117,8 @@ impl Sessions {
             .record_add(node, boot, self.clock.now_ms())
     }
 
-    /// Returns the ID of a newer boot if this call was made before that boot's first ADD, and
-    /// merely arrived late.
+    /// Detects a call that arrived late, after the node had rebooted. If the call was made before
+    /// the first ADD of a newer boot, returns the ID of that boot.
     pub(crate) fn overtaken_by(&self, node: NodeId, call: Call<'_>) -> Option<BootId> {
         self.state()
             .boots

@@ -1,9 +1,10 @@
 //! Tracks the sandboxes that a node's agent reports as missing, so that their addresses can be
 //! garbage-collected safely.
 //!
-//! A static address is released if the agent alone reports its sandbox as missing continuously for
-//! 30 seconds. A dynamic address is released only if its pod has also been gone from Kubernetes for
-//! as long. If either source is uncertain, it reports nothing, and the address stays allocated.
+//! A static address is released once the agent has reported its sandbox as missing for 30 seconds
+//! without interruption. For a dynamic address, the pod must also have been gone from Kubernetes
+//! for that long. If the agent or the operator is uncertain, it reports nothing, and the address
+//! stays allocated.
 
 use berth_domain::command::FactsVersion;
 use berth_domain::id::{AttachmentKey, Generation, SessionEpoch};
@@ -11,8 +12,9 @@ use berth_domain::row::Allocation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How long a sandbox must be reported as missing before it is released. This spans at least two
-/// checks, far enough apart that no incomplete listing, stale cache or restart can explain both.
+/// How long a sandbox must be reported as missing before its addresses are released. This time
+/// spans at least two checks by the agent. They are so far apart that an incomplete listing, a
+/// stale cache or a restart cannot affect both.
 pub(crate) const AGREED_AFTER_MS: u64 = 30_000;
 
 /// A sandbox that an agent currently reports as missing.

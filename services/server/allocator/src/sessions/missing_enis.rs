@@ -1,5 +1,5 @@
-//! Tracks ENIs that the ledger has on a node, but that the node's kernel does not show. Agents
-//! repeat this report in every session renewal.
+//! Tracks ENIs that are attached to a node according to the ledger, but that the node's kernel does
+//! not show. Agents repeat this report in every session renewal.
 
 use super::Sessions;
 use berth_domain::id::{EniId, NodeName};

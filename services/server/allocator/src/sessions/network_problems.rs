@@ -6,8 +6,9 @@ use berth_domain::id::{NodeName, SessionEpoch};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How long after a node's first report its connectivity problems with peers are not yet trusted.
-/// This allows two rounds of probes, in which nodes find a peer that has just started.
+/// For this long after a node's first report, connectivity problems between it and its peers are
+/// not treated as real faults. That allows two rounds of probes, in which the nodes discover a peer
+/// that has just started.
 const SETTLED_AFTER_MS: u64 = 10_000;
 
 /// One network problem, as an agent reported it.
@@ -25,7 +26,7 @@ pub struct NetworkProblem {
 #[derive(Debug, Default)]
 pub(super) struct Reported {
     problems: Vec<Arc<NetworkProblem>>,
-    /// Maps each peer to the time since which every report has had a problem with it.
+    /// For each peer node, the time since which every report has included a problem with that peer.
     peers_since_ms: BTreeMap<NodeName, u64>,
     first_at_ms: u64,
     last_at_ms: u64,
@@ -49,7 +50,7 @@ impl Sessions {
     }
 
     /// Returns true if a reported problem with this peer is a real network fault. Both nodes must
-    /// have finished starting, and the peer must have renewed its session since the problem
+    /// have finished starting. The peer must also have renewed its session since the problem
     /// appeared, which shows that it is up.
     pub fn is_peer_problem_confirmed(
         &self,
@@ -81,8 +82,8 @@ impl Sessions {
             .unwrap_or_default()
     }
 
-    /// Returns true if the agent has missed renewals. A new leader allows one renewal interval plus
-    /// some slack for the first one.
+    /// Returns true if the agent has missed session renewals. A new leader waits one renewal
+    /// interval, plus some slack, before it considers the first renewal missed.
     pub fn misses_renewals(&self, session: SessionEpoch) -> bool {
         let silent_ms = self.left(session).map_or(0, |left| left.heard_ms_ago);
         !self.is_renewing(session) && silent_ms > self.times.ttl_ms / 3

@@ -26,7 +26,8 @@ pub struct OutsideReport {
     pub probes: BTreeMap<IpAddr, Probe>,
 }
 
-/// The result of a node's attempt to ping routers from an announced pod address.
+/// The result of a reachability test, in which a node pings routers from a pod address that it
+/// announces.
 #[derive(Debug)]
 pub enum Probe {
     Reached {
@@ -57,7 +58,8 @@ pub enum Expected {
     Session(BgpPeerName),
 }
 
-/// A node's last report on outside connectivity, with the expected items that it lacks.
+/// A node's last report on its connectivity to hosts outside the cluster. It also records which
+/// expected items are missing from the report.
 #[derive(Debug, Default)]
 pub struct OutsideStatus {
     /// The report, or `None` if the agent is too old to send one.
@@ -97,9 +99,9 @@ impl OutsideReport {
 }
 
 impl OutsideStatus {
-    /// Returns true if the item has been missing from all reports for a grace period. A single
-    /// report is not enough, because it may predate the change, or come from an agent that is still
-    /// starting.
+    /// Returns true if the expected item has been missing from all reports for a grace period. One
+    /// report is not enough. It may be older than the change that added the item, or come from an
+    /// agent that is still starting.
     pub fn is_overdue(&self, expected: &Expected) -> bool {
         let since_ms = self.missing_since_ms.get(expected);
         since_ms.is_some_and(|since_ms| since_ms + self.grace_ms <= self.received_at_ms)

@@ -5,8 +5,9 @@ use super::Sessions;
 use berth_domain::id::NodeName;
 use std::collections::BTreeMap;
 
-/// The maximum number of nodes that are probed, because a session renewal has no room for more. If
-/// more nodes are unresponsive, fencing `overlay` moves no addresses.
+/// The maximum number of unresponsive nodes that the agents probe. A session renewal has no room
+/// for more. If more nodes are unresponsive, no static address fails over in the fencing mode
+/// `overlay`.
 const PROBED_MAX: usize = 250;
 /// How long a node counts as running after it answered a probe. Agents probe every second, so a
 /// single lost probe proves nothing.
@@ -57,8 +58,9 @@ impl Sessions {
             let mut node = state.silent_nodes.get(&name).copied().unwrap_or(new);
             let answer = answers.get(name.as_str());
             node.is_probed |= answer.is_some() || is_inherited;
-            // If no agent reports on this node, keep its previous status. Only an unanswered probe
-            // shows that it is off, and losing the probing agents does not.
+            // If no agent reports a probe result for this node, keep its previous status. Only an
+            // unanswered probe shows that the node is off. A lack of results may just mean that the
+            // probing agents are gone.
             let is_recent = |at_ms: u64| served_ms < at_ms + ANSWER_LASTS_MS;
             let is_on = answer
                 .copied()

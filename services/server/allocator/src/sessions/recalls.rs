@@ -1,6 +1,9 @@
-//! Tracks the lent addresses that agents must return. Addresses are recalled when an administrator
-//! removes their node, or shrinks or deletes their vSwitch, or when one is explicitly requested.
-//! The recall is repeated as long as the addresses block that change.
+//! Tracks which lent addresses the agents must return. An address is recalled in these cases:
+//! - An administrator removes its node.
+//! - An administrator shrinks or deletes its vSwitch.
+//! - Someone requests exactly this address.
+//!
+//! The recall is repeated for as long as the addresses block that change.
 
 use berth_domain::id::{NodeName, VSwitchId};
 use std::collections::BTreeMap;

@@ -1,14 +1,14 @@
 //! Distinguishes a rebooted machine from another machine with the same node name, such as a clone
 //! of its disk image.
 //!
-//! The boots of one machine never overlap. So if the old boot renews its session after a new boot
-//! has asked for the node, the new one is a different machine.
+//! Two boots of one machine never run at the same time. So if the old boot renews its session after
+//! a new boot has asked for the node, the new boot must be on a different machine.
 
 use berth_domain::id::{BootId, NodeIdentity};
 use std::collections::BTreeMap;
 
-/// The maximum number of competing machines that are remembered per node. That is enough for
-/// troubleshooting, and the oldest entry is dropped first.
+/// The maximum number of other machines that are remembered for trying to use one node's name. That
+/// is enough for troubleshooting. The oldest entry is dropped first.
 const RIVALS_MAX: usize = 8;
 /// How long a competing machine is remembered after its last request.
 const KEPT_MS: u64 = 3_600_000;
@@ -23,8 +23,8 @@ pub enum Former {
     Unsaid,
     /// The machine has no record of an earlier boot.
     None,
-    /// The previous boot's ID, and the time of the last renewal that it saved, on that boot's
-    /// clock.
+    /// The ID of the previous boot, and the time of the last session renewal that the agent saved
+    /// during that boot. The time is on that boot's clock.
     Boot(BootId, u64),
 }
 
@@ -37,7 +37,8 @@ pub struct Claimant {
     pub former: Former,
 }
 
-/// A machine whose request for a node was rejected, because another machine is that node.
+/// A machine that asked for a node's session, but was rejected because another machine is already
+/// running as that node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rival {
     pub boot: BootId,
@@ -58,7 +59,8 @@ struct Row {
     says_another: bool,
 }
 
-/// The machines that compete for nodes, keyed by the node's current boot ID and then by their own.
+/// The other machines that have tried to use a node's name. The outer key is the node's current
+/// boot ID, and the inner key is the other machine's boot ID.
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
     rows: BTreeMap<BootId, BTreeMap<BootId, Row>>,
@@ -80,8 +82,8 @@ impl Former {
 // === impl Rivals ===
 
 impl Rivals {
-    /// Records a machine's request for the node whose current boot is `speaks`. `says_another` is
-    /// true if it reported a different identity than the node's.
+    /// Records that a machine has asked for a node's session. `speaks` is the node's current boot
+    /// ID. `says_another` is true if the machine reported a different identity than the node's.
     pub fn ask(&mut self, speaks: &BootId, claimant: &Claimant, says_another: bool, now_ms: u64) {
         let rows = self.rows.entry(speaks.clone()).or_default();
         let known = rows.remove(&claimant.boot);
@@ -99,9 +101,11 @@ impl Rivals {
         }
     }
 
-    /// Records a renewal from the node's current boot, which marks the competing boots as different
-    /// machines. The exception is a boot that has this renewal in its own record. That is the same
-    /// machine, and the renewal merely arrived late.
+    /// Records a session renewal from the node's current boot. That boot is evidently still
+    /// running, so the other boots that asked for the node are marked as different machines.
+    ///
+    /// There is one exception. A new boot may have this very renewal in the record of its previous
+    /// boot. It is then the same machine after a reboot, and the renewal merely arrived late.
     pub fn heard(&mut self, speaks: &BootId, sent_at_ms: u64) {
         for row in self
             .rows
@@ -128,7 +132,8 @@ impl Rivals {
         clones.map(|(boot, _)| boot.clone()).collect()
     }
 
-    /// Forgets the competitors of a boot, because another boot has taken over its node.
+    /// Called when a new boot has taken over a node. Forgets the other machines that had competed
+    /// with the old boot for that node.
     pub fn settle(&mut self, speaks: &BootId) {
         self.rows.remove(speaks);
     }

@@ -17,22 +17,24 @@ use berth_domain::id::{BootId, Generation, NodeId, NodeName, Revision, SessionEp
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The lifetimes of a session. An agent measures them from when it sent a renewal. The leader
-/// measures them from when it received that renewal, so the agent's timers always run out first.
+/// The timeouts of a session. The agent measures them from when it sent a renewal, and the leader
+/// from when it received that renewal. The agent's timers therefore always run out first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Times {
     /// How long a session lasts after its last renewal. This value is sent to agents.
     pub ttl_ms: u64,
-    /// How long after sending its last confirmed renewal a node blocks its static addresses that
-    /// use fencing `lease`.
+    /// If the agent gets no renewal confirmed for this long, its node blocks its static addresses.
+    /// The time counts from when the last confirmed renewal was sent. This applies only to
+    /// vSwitches with the fencing mode `lease`.
     pub fence_after_ms: u64,
     /// The extra time that the leader waits beyond the session's lifetime, to allow for clock drift
     /// and late kernel timers.
     pub drift_ms: u64,
 }
 
-/// The most serving time that is counted between two checks. The leader checks every second, so a
-/// longer gap means that its process was paused and could not receive renewals.
+/// The maximum time between two checks that counts towards the sessions' timeouts. The leader
+/// checks every second. A longer gap means that its process was paused, so that it could not
+/// receive renewals.
 const LOOK_MS_MAX: u64 = 2_000;
 
 /// The age of a session's last renewal, and the time until the session expires.
@@ -57,8 +59,8 @@ pub struct UnconfirmedRelease {
 
 #[derive(Debug, Default)]
 pub struct SessionsState {
-    /// The clock that measures this leader's serving time, or `None` if this server is not the
-    /// leader.
+    /// A clock that runs only while this leader is able to serve requests. `None` if this server is
+    /// not the leader.
     clock: Option<Served>,
     heard: BTreeMap<SessionEpoch, LastSeen>,
     missing: Missing,
@@ -72,8 +74,8 @@ pub struct SessionsState {
     pub(super) boots: Boots,
     pub(super) namesakes: BTreeMap<NodeId, Namesake>,
     pub(super) runtime_heard_at_ms: BTreeMap<NodeId, u64>,
-    /// The serving time since which the leader has been waiting for each session's agent. See
-    /// [`super::Sessions::await_agent`].
+    /// For each session, the time at which the leader began to wait for its agent to come back. The
+    /// time is on the `Served` clock. See [`super::Sessions::await_agent`].
     pub(super) awaited_since_ms: BTreeMap<SessionEpoch, u64>,
     rivals: Rivals,
     /// The nodes whose certificates the servers reject, each with its open session if it has one.
@@ -90,15 +92,15 @@ pub struct SessionsState {
     /// The monotonic time by which every running agent will have opened a new session after a
     /// recovery.
     pub(super) reopened_by_ms: u64,
-    /// The leader's serving time at which a recovery was last seen in progress.
+    /// The last time at which a recovery was seen in progress, on the `Served` clock.
     pub(super) recovered_at_ms: u64,
 }
 
 /// The reason why a machine may not take over a node's session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contested {
-    /// The machine may be the same one after a reboot. That is certain once the previous boot has
-    /// not renewed for this many ms.
+    /// The machine may be the node's own after a reboot, but that is not certain yet. It becomes
+    /// certain once the previous boot has not renewed its session for this many ms.
     For(u64),
     /// The machine is certainly a different one.
     ForEver,
@@ -115,8 +117,8 @@ struct Served {
 #[derive(Clone, Copy, Debug)]
 struct LastSeen {
     at_ms: u64,
-    /// The last time at which the node's certificate was being rejected. Missing renewals before
-    /// then prove nothing.
+    /// The last time at which the servers were rejecting the node's certificate. The agent could
+    /// not renew its session until then, so renewals missed before this time do not count.
     excused_until_ms: u64,
     /// True while the session's expiry is being proposed to the ledger.
     is_ending: bool,
@@ -162,8 +164,8 @@ impl Times {
         }
     }
 
-    /// Returns the longer times for a session whose agent has shut down cleanly. They are five
-    /// minutes by default, like BGP's graceful restart.
+    /// Returns the longer timeouts that apply to a session whose agent has shut down cleanly. The
+    /// session then lasts five minutes by default, which matches BGP's graceful restart.
     pub const fn with_long_lease(self) -> Self {
         Self {
             ttl_ms: self.ttl_ms * 5,
@@ -172,8 +174,9 @@ impl Times {
         }
     }
 
-    /// Returns the longest gap between two renewals of a healthy agent. An agent renews three times
-    /// before its node blocks addresses, and a renewal may take some seconds to arrive.
+    /// Returns the longest gap between two renewals of a healthy agent. The agent tries to renew
+    /// three times within `fence_after_ms`. Some slack is added, because a renewal may take a few
+    /// seconds to arrive.
     fn renewed_within_ms(self) -> u64 {
         (self.fence_after_ms + self.drift_ms) / 3
     }
@@ -218,13 +221,14 @@ impl LastSeen {
         self.at_ms.max(self.excused_until_ms)
     }
 
-    /// Returns how long the agent in the boot `speaks` must not have renewed before a new boot
-    /// counts as a reboot of the same machine. `former` is what the new boot has recorded about its
-    /// previous one.
+    /// Returns how long the agent of the current boot, `speaks`, must be silent before a new boot
+    /// is accepted as the same machine after a reboot. `former` is what the new boot has on disk
+    /// about its previous boot.
     fn silence_ms(&self, speaks: &BootId, former: &Former, times: Times) -> u64 {
         match (former.of(speaks), self.renewal) {
             // The new boot has a record of the very last renewal, so no wait is needed. Only the
-            // same machine can have that, because an earlier copy of its disk has an older record.
+            // same machine can have that record. A clone's disk was copied earlier, so its record
+            // would be older.
             (Some(at_ms), Renewal::Written(last_ms)) if at_ms >= last_ms => 0,
             _ if self.has_long_lease => self.times(times).life_ms(),
             (Some(_), _) | (None, Renewal::Unwritten) => times.renewed_within_ms(),
@@ -275,8 +279,9 @@ impl SessionsState {
         Some(!heard.is_ending)
     }
 
-    /// Extends a session like `hear`, and records the renewal's timestamp. `sent_at_ms` is the time
-    /// since boot that the agent saved on the node, or 0 if it saved none.
+    /// Extends a session like `hear`, and records the renewal's timestamp. The agent saves that
+    /// timestamp on its node, as a time since boot, and sends it as `sent_at_ms`. The value is 0 if
+    /// the agent saved none.
     pub fn record_renewal(
         &mut self,
         session: SessionEpoch,
@@ -295,14 +300,16 @@ impl SessionsState {
         Some(is_alive)
     }
 
-    /// Records a confirmed renewal by the boot `speaks`. This proves that other boots which have
-    /// already asked for its node are different machines.
+    /// Records a confirmed session renewal from the agent whose boot ID is `speaks`. Another boot
+    /// may already have asked for the same node. This renewal proves that such a boot is on a
+    /// different machine.
     pub fn renewed(&mut self, speaks: &BootId, sent_at_ms: u64) {
         self.rivals.heard(speaks, sent_at_ms);
     }
 
-    /// Checks whether `claimant`, an agent with a new boot ID, may now take over the node from the
-    /// boot `speaks`. `session` is that boot's session, or `None` if it has ended.
+    /// Checks whether `claimant`, an agent with a new boot ID, may now take over a node. `speaks`
+    /// is the node's current boot ID, and `session` is the session of that boot, or `None` if it
+    /// has ended.
     pub fn follow(
         &mut self,
         (speaks, session): (&BootId, Option<SessionEpoch>),
@@ -321,9 +328,9 @@ impl SessionsState {
             None => return Ok(()),
             Some(heard) => {
                 let silence_ms = heard.silence_ms(speaks, &claimant.former, times);
-                // If the new boot has a record of the old one, count from the last renewal even if
-                // the node's certificate was rejected since. That record is evidence beyond the
-                // mere absence of renewals.
+                // Normally, time during which the node's certificate was rejected does not count as
+                // silence. But if the new boot has a record of the old one, that is additional
+                // evidence of a reboot. In that case, count from the last renewal.
                 let since_ms = match claimant.former.of(speaks) {
                     Some(_) => heard.at_ms,
                     None => heard.silent_since_ms(),
@@ -349,7 +356,8 @@ impl SessionsState {
         self.rivals.known_clones(speaks)
     }
 
-    /// Forgets the competitors of the boot `before`, because another boot has taken over its node.
+    /// Called when a new boot has taken over a node from the boot `before`. Forgets the other
+    /// machines that had competed with the old boot for that node.
     pub fn settle(&mut self, before: &BootId) {
         self.rivals.settle(before);
     }
@@ -368,8 +376,8 @@ impl SessionsState {
     }
 
     /// Returns true if this leader has received at least one of the agent's last two expected
-    /// renewals. Agents renew four times per TTL, so that is half the TTL, plus slack for a late
-    /// renewal.
+    /// renewals. Agents renew four times per TTL. So the last renewal must be within half a TTL,
+    /// plus some slack in case it was late.
     pub fn is_renewing(&self, session: SessionEpoch, now_ms: u64, times: Times) -> bool {
         let has_renewed = |heard: &LastSeen| heard.renewal != Renewal::None;
         let left = self.left(session, now_ms, times);
@@ -499,9 +507,12 @@ impl SessionsState {
         self.doubted.say(session, open);
     }
 
-    /// Returns the agent on whose node a released allocation's address may still be active. Returns
-    /// `None` once the node's kernel must have blocked the address. That timer started no later
-    /// than the last renewal that this leader received.
+    /// Checks whether a released allocation's address may still be active on its old node, and if
+    /// so returns the session of that node's agent.
+    ///
+    /// Without renewals, the node's kernel blocks the address when a timer runs out. That timer
+    /// started no later than the last renewal that this leader received. Once it must have run out,
+    /// this returns `None`.
     pub fn doubted(
         &self,
         generation: Generation,

@@ -1,16 +1,16 @@
-//! Tracks releases that the old node's agent has not confirmed. If that agent renewed its session
-//! recently, the address may still be active on its node, even though the sandbox was reported as
-//! gone.
+//! Tracks released addresses whose release the old node's agent has not confirmed. The sandbox was
+//! reported as gone, but if the agent renewed its session recently, the address may still be active
+//! on its node.
 //!
-//! No other pod gets the address until the agent confirms that it is blocked, or the agent's lease
-//! runs out. The ledger has already recorded the release, so a new leader does not repeat this
-//! wait.
+//! No other pod gets the address until the agent confirms that it has blocked it, or until the
+//! agent's lease runs out. This wait is kept only in memory. The ledger has already recorded the
+//! release, so a new leader does not repeat the wait.
 
 use berth_domain::id::{Generation, SessionEpoch};
 use std::collections::BTreeMap;
 
-/// Maps each released but unconfirmed allocation, by its generation, to the session of its node's
-/// agent.
+/// The allocations that were released without confirmation from their node's agent. The key is the
+/// allocation's generation, and the value is that agent's session.
 #[derive(Debug, Default)]
 pub(super) struct Unconfirmed {
     all: BTreeMap<Generation, SessionEpoch>,
@@ -31,9 +31,9 @@ impl Unconfirmed {
         self.all.get(&generation).copied()
     }
 
-    /// Treats a session's releases as confirmed, except those in `open`, whose addresses are still
-    /// active on the node. `None` means that the agent is too old to report this, so all of them
-    /// count as confirmed.
+    /// Marks all of a session's releases as confirmed, except those in `open`, whose addresses are
+    /// still active on the node. `open` is `None` if the agent is too old to send that list. All
+    /// releases then count as confirmed.
     pub fn say(&mut self, session: SessionEpoch, open: Option<&[Generation]>) {
         let is_open = |generation: &Generation| open.is_some_and(|open| open.contains(generation));
         self.all

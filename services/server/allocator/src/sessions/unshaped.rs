@@ -1,5 +1,5 @@
-//! Stores the pods whose bandwidth limits their node does not enforce. Agents repeat them in every
-//! session renewal. They are used only for diagnostics.
+//! Stores the pods that have bandwidth limits which their node does not enforce. Agents repeat this
+//! list in every session renewal. It is used only for diagnostics.
 
 use super::Sessions;
 use berth_domain::id::{Generation, SessionEpoch};
