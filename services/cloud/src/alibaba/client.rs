@@ -1,9 +1,9 @@
 //! The client for Alibaba Cloud's APIs. It signs each call, sends it over HTTPS, and returns the
 //! reply or a classified error.
 //!
-//! The client never repeats a call unchanged. The caller decides whether and when to retry, and
-//! relies on this guarantee: [`Cause::NotSent`] is returned only if no byte of the request was
-//! sent. If the request may have been sent and no readable response arrives, the error is
+//! The client never retries the same request by itself. The caller decides whether and when to
+//! retry. For that, it can rely on [`Cause::NotSent`] being returned only if no byte of the request
+//! was sent. If the request may have been sent but no readable response arrives, the error is
 //! [`Cause::Unknown`].
 
 mod credentials;

@@ -1,8 +1,11 @@
-//! Provides the credentials that sign API calls. They come from a fixed access key, the instance's
-//! RAM role, or a Kubernetes service account's role. The first two can also assume another role.
+//! Provides the credentials that sign API calls. They come from one of three sources: a fixed
+//! access key, the instance's RAM role, or the RAM role of a Kubernetes service account. RAM is
+//! Alibaba Cloud's access control service. With the first two sources, the client can also assume
+//! another role.
 //!
-//! The environment variables are those of the official SDKs. Temporary credentials are renewed a
-//! few minutes before they expire, with one request for all waiting calls.
+//! The environment variables are the same as in the official SDKs. Temporary credentials are
+//! renewed a few minutes before they expire. All calls that are waiting for the renewal share one
+//! request.
 
 mod environment;
 mod metadata;
@@ -17,8 +20,8 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 use tokio::sync::Mutex;
 
-/// How long before their expiry temporary credentials are renewed. The margin is needed because
-/// calls that they signed may still be in flight.
+/// Temporary credentials are renewed this long before they expire. The margin is needed because
+/// calls that were signed with them may still be in flight.
 const RENEW_BEFORE: Duration = Duration::from_secs(5 * 60);
 
 /// An access key. Its `Debug` output omits the secrets.

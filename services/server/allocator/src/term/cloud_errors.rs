@@ -42,17 +42,18 @@ pub enum Scope {
 #[derive(Clone, Debug, Default)]
 pub struct CloudErrors {
     rests: BTreeMap<Scope, Rest>,
-    /// The rejected combinations of vSwitch and security groups that PodNetworking rules or claims
-    /// require. They are paused on all nodes, without delaying other pods.
+    /// The combinations of vSwitch and security groups that the cloud has rejected, and that some
+    /// PodNetworking rule or claim requires. Requests for such a combination are paused on all
+    /// nodes. Pods with other settings are not delayed.
     classes: BTreeMap<(VSwitchId, Vec<SecurityGroup>), Rest>,
     /// For each vSwitch, how often an address turned out to be used by a resource that the cloud
     /// does not list.
     pub(crate) hidden_conflicts: BTreeMap<VSwitchId, u32>,
-    /// The IPv6 prefixes and reservations of other cloud resources. They are kept here because they
-    /// are too large to record address by address in the ledger.
+    /// The IPv6 prefixes and CIDR reservations of other cloud resources. They are kept here because
+    /// they contain too many addresses to record one by one in the ledger.
     pub(crate) ipv6_blocks: BTreeMap<VSwitchId, Arc<[IpNet]>>,
     /// Maps each address on Berth's ENIs that has an elastic IP (EIP) to that EIP. A new pod gets
-    /// such an address only through its claim.
+    /// such an address only if it is the static address of the pod's claim.
     pub(crate) eips: BTreeMap<IpAddr, String>,
     /// The cloud's error message for each job that is not making progress, by node and job.
     slow: BTreeMap<(NodeId, JobId), String>,
@@ -62,15 +63,17 @@ pub struct CloudErrors {
     /// The ENIs that have lost a required tag, and that Berth therefore does not change.
     pub(crate) left_alone: BTreeSet<EniNumber>,
     pub(crate) drift: Drift,
-    /// The attached ENIs from before a recovery that no audit has checked yet. `None` until the
-    /// first audit since the start of this term or the last recovery.
+    /// The attached ENIs that are older than the last recovery, and that no audit of the cloud has
+    /// checked yet. `None` if no audit has run since this server became the leader, or since the
+    /// last recovery.
     pub(crate) unaudited: Option<BTreeSet<EniNumber>>,
     /// The address ranges that an administrator wants removed from the ENIs, each with the
     /// monotonic time at which that request expires.
     pub(crate) wanted: Vec<(AddressRange, u64)>,
-    /// Maps each ENI that Berth cannot switch to its pool's security groups to the reason.
+    /// For each ENI that Berth cannot switch to its pool's security groups, the reason why.
     pub(crate) outdated: BTreeMap<EniNumber, String>,
-    /// The allocations that other pods are waiting for, and whose instances are proven to be off.
+    /// The allocations whose instances have certainly stopped, and whose static addresses other
+    /// pods are waiting for.
     off: BTreeSet<Holder>,
     /// The error that makes all cloud API calls fail, such as invalid credentials, if there is one.
     account: Option<String>,
@@ -187,8 +190,8 @@ impl CloudErrors {
             self.rests.remove(&Scope::Enis(job.node));
             self.at_quota.remove(&job.node);
         }
-        // Clear the error messages of the node's other ENIs, because the addresses that did not fit
-        // there are now on this one. Those ENIs stay paused.
+        // Clear the error messages of the node's other ENIs. The addresses that did not fit on them
+        // are now on this ENI, so nothing is waiting any more. Requests for those ENIs stay paused.
         let others = self.rests.range_mut(Scope::each_eni(job.node));
         others.for_each(|(_, rest)| rest.why.clear());
     }
@@ -244,8 +247,8 @@ impl CloudErrors {
         };
     }
 
-    /// Returns the reason why no cloud API call currently succeeds, if that is so. Unlike the
-    /// restriction level, this is cleared by the first successful answer.
+    /// Returns the reason if all cloud API calls are currently failing. The outage ends with the
+    /// first successful answer, whereas the rate limiter's `level` recovers more slowly.
     pub(crate) fn outage(&self) -> Option<&str> {
         let silence =
             (self.unanswered >= OUTAGE_CALLS).then_some("the cloud's API does not answer");
@@ -298,7 +301,8 @@ impl CloudErrors {
         self.level = level;
     }
 
-    /// Returns how far Berth currently restricts its calls because the cloud API is failing.
+    /// Returns how strictly Berth currently limits its own calls in response to failures of the
+    /// cloud API.
     pub(crate) fn level(&self) -> Level {
         self.level
     }
@@ -322,8 +326,9 @@ impl CloudErrors {
         self.was_refused(Scope::VSwitch(vswitch)) || self.was_refused(Scope::Pair(node, vswitch))
     }
 
-    /// Returns true if the last attempt to store a static address on a detached ENI failed for a
-    /// reason that affects all such attempts.
+    /// Returns true if the cloud currently refuses to store unused static addresses on detached
+    /// ENIs. That is the case if the last attempt failed for a reason that would affect every
+    /// attempt.
     pub(crate) fn is_parking_refused(&self) -> bool {
         self.was_refused(Scope::Enis(NO_NODE)) || self.was_refused(Scope::Node(NO_NODE))
     }

@@ -14,20 +14,22 @@ pub struct CloudLimits {
     /// The misconfigured vSwitches, in which a pod would have no working network even with a
     /// pre-allocated address.
     pub broken: BTreeSet<VSwitchId>,
-    /// Maps each node that currently gets no new addresses to the reason.
+    /// The nodes that currently get no new addresses, each with the reason.
     pub nodes: BTreeMap<NodeId, String>,
-    /// Maps each node that currently gets no new ENIs to the reason.
+    /// The nodes that currently get no new ENIs, each with the reason.
     pub enis: BTreeMap<NodeId, String>,
-    /// True if the cloud rejects the detached ENIs that store idle static addresses.
+    /// True if the cloud currently refuses the requests that store unused static addresses on
+    /// detached ENIs.
     pub is_parking_refused: bool,
     /// The ENIs that get no new pods, and are replaced once their last pod is gone.
     pub closed: BTreeSet<EniNumber>,
     /// The ENIs that get no new pods, and that keep their slot even when they are empty.
     pub left_alone: BTreeSet<EniNumber>,
-    /// Maps each unusable security group of a PodNetworking rule or claim to the reason.
+    /// The security groups that a PodNetworking rule or claim requires but that cannot be used,
+    /// each with the reason.
     pub groups: BTreeMap<SecurityGroup, String>,
-    /// Maps each combination of vSwitch and security groups that the cloud has rejected for a
-    /// PodNetworking rule or claim to the reason.
+    /// The combinations of vSwitch and security groups that the cloud has rejected, each with the
+    /// reason. They come from PodNetworking rules and claims.
     pub classes: BTreeMap<(VSwitchId, Vec<SecurityGroup>), String>,
 }
 

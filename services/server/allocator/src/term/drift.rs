@@ -1,5 +1,5 @@
-//! The cloud resources that the last audit (the periodic comparison of the cloud with the ledger)
-//! found unusable for new pods.
+//! Describes the cloud resources that new pods must not use, according to the last audit. An audit
+//! is the periodic comparison of the cloud with the ledger.
 
 use berth_domain::id::{EniNumber, SecurityGroup, VSwitchId};
 use berth_domain::row::Eni;
@@ -14,21 +14,24 @@ pub enum Flaw {
     /// The ENI is attached to another instance. It may be in use there, so Berth does not change
     /// it.
     Moved,
-    /// The ENI's security groups are neither the ones that Berth last set, nor the pool's.
+    /// Someone has changed the ENI's security groups. They match neither the groups that Berth last
+    /// set, nor the pool's groups.
     Regrouped,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Drift {
     pub enis: BTreeMap<EniNumber, Flaw>,
-    /// Maps each address that is no longer on its ENI in the cloud to that ENI.
+    /// The addresses that have disappeared from their ENIs in the cloud, each with the ENI that
+    /// should have it.
     pub missing: BTreeMap<IpAddr, EniNumber>,
-    /// The addresses that may belong to claims which a recovery has lost, keyed by the cloud ID of
-    /// their ENI.
+    /// The addresses that may belong to claims which were lost in a recovery, grouped by the cloud
+    /// ID of their ENI.
     pub unknown: BTreeMap<String, Vec<IpAddr>>,
-    /// Maps each vSwitch in which a pod would have no working network to the reason.
+    /// The vSwitches in which a pod would have no working network, each with the reason.
     pub vswitches: BTreeMap<VSwitchId, String>,
-    /// Maps each unusable security group of a PodNetworking rule or claim to the reason.
+    /// The security groups that a PodNetworking rule or claim requires but that cannot be used,
+    /// each with the reason.
     pub groups: BTreeMap<SecurityGroup, String>,
 }
 
@@ -63,8 +66,8 @@ impl Drift {
             .is_some_and(|id| self.unknown.contains_key(id.as_str()))
     }
 
-    /// Returns true if the ENI was changed outside Berth in such a way that Berth deletes it as
-    /// soon as no pod uses it.
+    /// Returns true if someone outside Berth has deleted or detached the ENI, or changed its
+    /// security groups. Berth deletes such an ENI as soon as no pod uses it.
     pub fn is_broken(&self, eni: EniNumber) -> bool {
         self.enis.get(&eni).is_some_and(|flaw| *flaw != Flaw::Moved)
     }

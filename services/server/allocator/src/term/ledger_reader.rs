@@ -48,8 +48,9 @@ impl LedgerReader {
         }));
     }
 
-    /// Clones the ledger on the raft thread, and runs `read` on the clone on another thread. `read`
-    /// also gets the Kubernetes clusters whose last allocation was based on the operator's reports.
+    /// Clones the ledger on the raft thread, and then runs `read` with the clone on another thread.
+    /// The second argument of `read` lists the Kubernetes clusters whose most recent allocation
+    /// relied on a report from the operator.
     pub(crate) fn read_frozen<T: Send + 'static>(
         &self,
         reply: Reply<T>,

@@ -1,9 +1,9 @@
 //! The leader's view of the ledger: the nodes, vSwitches, claims and other rows that its actors
 //! look up. The view is updated with every applied change.
 //!
-//! It does not contain the addresses or dynamic allocations, but only each network's number of pods
-//! per vSwitch. Each `IpAllocator` keeps its own addresses, and each `EniManager` its own
-//! allocations.
+//! The view omits individual addresses and dynamic allocations. It only counts how many pods each
+//! network has in each vSwitch. Each `IpAllocator` keeps its own copy of its addresses, and each
+//! `EniManager` its own copy of its allocations.
 
 mod migrations;
 mod places;
@@ -55,8 +55,8 @@ pub struct LedgerView {
     /// Maps each claim to the ledger time at which its current or last pod got its address.
     bound_at_ms: HashMap<ClaimId, u64>,
     claim_templates: BTreeMap<ClaimTemplateName, Arc<ClaimTemplate>>,
-    /// The claim template slots that were chosen for ADDs whose allocations are not in the ledger
-    /// yet.
+    /// Reservations of claim template slots. Each slot was chosen for an ADD whose allocation is
+    /// not in the ledger yet.
     promises: SlotPromises,
     claim_names: HashMap<ClaimName, ClaimId>,
     /// The claims that no pod holds any more, and that their release policy may delete.
@@ -67,9 +67,11 @@ pub struct LedgerView {
     static_sandboxes: HashMap<Arc<AttachmentKey>, Arc<Allocation>>,
     /// The allocations of imported virtual machine pods that have no claim.
     imported_launchers: BTreeMap<Arc<AttachmentKey>, Arc<Allocation>>,
-    /// An index of the claims of secondary interfaces, by the name of their pod's main claim.
+    /// An index of the claims for secondary interfaces. Each entry starts with the name of the main
+    /// claim of the same pod.
     secondary_claims: BTreeSet<(ClaimName, ClaimId)>,
-    /// An index of the claims that are named by a key, by their name with the key in lower case.
+    /// An index for looking up claims by key, ignoring letter case. Each entry has the claim's name
+    /// with its key in lower case.
     key_claims: BTreeSet<(ClaimName, ClaimId)>,
     claim_addresses: BTreeSet<(IpAddr, ClaimId)>,
     /// The claims that have two sandboxes, because a virtual machine is being live-migrated.
@@ -86,7 +88,7 @@ pub struct LedgerView {
     revision: Revision,
 }
 
-/// The location in the cloud of a claim's address that no pod is using.
+/// Where a claim's address is in the cloud while no pod is using it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
     On(OnEni),
@@ -253,7 +255,7 @@ impl LedgerView {
             .filter_map(|(_, id)| self.claims.get(id))
     }
 
-    /// Returns the keys of all claims whose name equals `name` if the key's letter case is ignored.
+    /// Returns the keys of all claims that match `name`, ignoring the letter case of the key.
     pub(crate) fn keys_like(&self, name: &ClaimName) -> impl Iterator<Item = &str> {
         let span = |name: ClaimName| (name.clone(), ClaimId(0))..=(name, ClaimId(u64::MAX));
         let alike = lower_key(name).map(|name| self.key_claims.range(span(name)));
@@ -338,14 +340,14 @@ impl LedgerView {
         &self.promises
     }
 
-    /// Returns the IDs that this cluster had before it was restored, oldest first. ENIs from those
-    /// times have these IDs in their tags.
+    /// Returns the IDs that this cluster had before it was restored from backups, oldest first.
+    /// ENIs that were created before a restore still have an old ID in their tags.
     pub(crate) fn formers(&self) -> &[ClusterId] {
         &self.formers
     }
 
-    /// Returns where in the cloud the address of a claim without a pod is: on an ENI, being moved
-    /// by a job, or on no ENI.
+    /// Returns where a claim's address is in the cloud while no pod is using it. The address is
+    /// either on an ENI, being moved by a job, or on no ENI.
     pub(crate) fn standing(&self, claim: &Claim) -> Standing {
         let of_claim =
             |job: &&Arc<Job>| claim.addresses.iter().any(|at| job.addresses.contains(at));
@@ -358,7 +360,8 @@ impl LedgerView {
         }
     }
 
-    /// Returns the claims without a pod whose addresses are on this node's ENIs, each with its ENI.
+    /// Returns the claims that no pod is using and whose addresses are on this node's ENIs. Each
+    /// claim comes with its ENI.
     pub(crate) fn standing_on(&self, node: NodeId) -> impl Iterator<Item = (&Arc<Claim>, &EniId)> {
         let claims = self.places.of_node(node);
         claims.filter_map(|(id, on)| Some((self.claims.get(&id)?, &on.eni)))

@@ -34,8 +34,8 @@ pub struct Ask {
     pub purpose: Purpose,
     /// The monotonic time, in ms, after which the addresses are no longer needed.
     pub give_up_at_ms: u64,
-    /// Receives the answer as soon as at least one set is available, or it is clear that none will
-    /// be in time.
+    /// Receives the answer as soon as at least one address set is available. If it becomes clear
+    /// that none will be available in time, it receives an error instead.
     pub reply: Reply<Grant>,
 }
 
@@ -87,7 +87,8 @@ pub struct Yield {
 }
 
 /// Asks a node to delete this many unused ENIs, because the account's ENI quota is reached and pods
-/// are waiting. The node deletes as many as it can, and passes the remainder to the next node.
+/// are waiting. The node deletes as many as it can. It then forwards the request to the next node
+/// with the remaining count.
 #[derive(Clone, Copy, Debug)]
 pub struct SpareEnis(pub u32);
 
@@ -119,7 +120,7 @@ pub(crate) fn sets(addresses: &[IpAddr]) -> u32 {
     u32::try_from(sets).unwrap_or(u32::MAX)
 }
 
-/// Returns those of `families` for which `addresses` does not already contain an address.
+/// Returns the IP families in `families` that `addresses` does not cover yet.
 pub(crate) fn without(families: Families, addresses: &[IpAddr]) -> Families {
     Families {
         v4: families.v4 && !addresses.iter().any(IpAddr::is_ipv4),

@@ -44,8 +44,8 @@ pub(super) async fn assumed(client: &Client, oidc: &Oidc) -> Result<Key, Error> 
     let request = request(client, endpoint.host_header(), &form)?;
     let answer = client.exchange(endpoint, request, &|| true).await;
     let answer = answer.map_err(|failure| match failure {
-        // Report `NotSent` in either case, because the API call that needed these credentials was
-        // never sent.
+        // Report `NotSent` even if the outcome of this request is unknown. What matters to the
+        // caller is its own API call, which needed these credentials and was never sent.
         Failure::NotSent(why) | Failure::Unknown(why) => Error::of(ACTION, Cause::NotSent, why),
     })?;
     role::key(ACTION, &answer)

@@ -57,8 +57,8 @@ pub(super) fn key(action: &'static str, answer: &Answer) -> Result<Key, Error> {
 }
 
 /// Converts a failure to assume a role into the error for the API call that needed the role. That
-/// call was never sent, so its outcome is certain. An unclassified rejection is reported as a
-/// problem with the credentials.
+/// API call was never sent, so its outcome is never reported as unknown. If the cause of the
+/// failure is unclassified, it is reported as a problem with the credentials.
 fn not_sent(mut error: Error) -> Error {
     if !error.cause.is_certain() {
         error.cause = Cause::NotSent;

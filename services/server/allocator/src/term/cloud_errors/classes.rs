@@ -5,8 +5,8 @@ use super::{CloudErrors, REST_MAX_MS, Rest, Trouble};
 use berth_domain::id::{SecurityGroup, VSwitchId};
 use std::collections::BTreeMap;
 
-/// Returns true if the error is recent enough to keep. A class that has not been retried for a
-/// while may no longer be needed.
+/// Returns true if the error is recent enough to keep. If nobody has retried this vSwitch and these
+/// security groups for a while, they may no longer be in use.
 fn is_recent(rest: &Rest, now_ms: u64) -> bool {
     now_ms < rest.until_ms + REST_MAX_MS
 }

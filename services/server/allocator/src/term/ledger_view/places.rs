@@ -1,12 +1,12 @@
-//! Tracks which ENI, if any, has the address of each claim that no pod is using.
+//! Tracks where in the cloud the addresses of unused claims are: on which ENI, or on none.
 
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimId, NodeId};
 use berth_domain::row::{AddressState, Change, OnEni};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An index of where the addresses of idle claims are in the cloud. It has no useful information
-/// about a claim that a pod currently holds.
+/// An index of where the addresses of unused claims are in the cloud. Do not use it for a claim
+/// that a pod currently holds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Places {
     on: BTreeMap<ClaimId, OnEni>,

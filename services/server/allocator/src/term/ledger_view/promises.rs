@@ -9,8 +9,9 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Maps each reserved slot to the attachment that it is reserved for, and the time at which the
-/// reservation expires. Like the actors, it is used on one thread only.
+/// The reservations of claim template slots. Each slot maps to the pod interface that it is
+/// reserved for, and the time at which the reservation expires. Like the actors, this type is used
+/// on one thread only.
 #[derive(Clone, Debug, Default)]
 pub struct SlotPromises(RefCell<HashMap<ClaimName, (Arc<AttachmentKey>, u64)>>);
 

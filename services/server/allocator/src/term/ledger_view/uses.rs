@@ -5,8 +5,8 @@ use berth_domain::id::{AttachmentKey, ClusterName, NetworkName, VSwitchId};
 use berth_domain::row::{Allocation, Change, Provenance};
 use std::collections::BTreeMap;
 
-/// The number of pods for each combination of vSwitch, cluster and network. It is a sorted list and
-/// not a map, because it is short and every node has one.
+/// The number of pods for each combination of vSwitch, cluster and network. This is a sorted list
+/// instead of a map to save memory: it has few entries, and every node has its own copy.
 #[derive(Clone, Debug, Default)]
 pub struct Uses(Vec<(Use, Counts)>);
 
@@ -28,7 +28,8 @@ impl Uses {
             .collect()
     }
 
-    /// Returns the vSwitches in which the attachment's network has pods with this provenance.
+    /// Returns the vSwitches in which the network of `key` has pods with the given [`Provenance`].
+    /// The provenance says whether a pod's address followed the network's CNI configuration.
     pub(crate) fn with(&self, key: &AttachmentKey, provenance: Provenance) -> Vec<VSwitchId> {
         let own = self.0.iter().filter(|((_, cluster, network), counts)| {
             *cluster == key.cluster && *network == key.network && counts[provenance as usize] > 0
