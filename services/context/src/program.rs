@@ -3,9 +3,9 @@
 use std::env;
 use std::path::PathBuf;
 
-/// Returns the path of `berthd`. It uses the first of these that exists:
-/// - the path in the environment variable `BERTHD`,
-/// - a file named `berthd` next to this program,
+/// Returns the path of `berthd`, which is the first of these that applies:
+/// - the value of the environment variable `BERTHD`, if it is set,
+/// - the file named `berthd` next to this program, if it exists,
 /// - the bare name "berthd", which is then searched for in `PATH`.
 pub fn berthd() -> PathBuf {
     if let Some(said) = env::var_os("BERTHD") {
