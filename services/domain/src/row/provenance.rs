@@ -1,9 +1,9 @@
-//! Records whether an allocation follows the `ipam` settings in its network's definition. Older
-//! releases ignored those settings. So an allocation that does not follow them shows that its
-//! network was in use before the upgrade.
+//! Records whether an allocation follows the `ipam` settings in its network's definition. If some
+//! allocations do not follow them, Berth can tell that their network was already in use before an
+//! upgrade.
 //!
 //! This information is encoded in the last bytes of `Allocation::parameters`. A separate field
-//! would enlarge every allocation, and they are the ledger's most numerous rows.
+//! would enlarge every allocation, and allocations are the ledger's most numerous rows.
 
 use super::{Allocation, BOUND_AHEAD, UNKNOWN_PARAMETERS};
 
