@@ -103,21 +103,23 @@ pub struct Thresholds {
     pub add_p50_ms: Option<f64>,
     pub add_p99_ms: Option<f64>,
     pub del_p99_ms: Option<f64>,
-    /// The limit for the p99 of the time from a static pod's DEL until its replacement has the
-    /// address.
+    /// The limit for the p99 of a static address's hand-over time. That is the time from the old
+    /// pod's DEL until the replacement pod has the address.
     pub hand_over_p99_ms: Option<f64>,
-    /// The limit for the share of addresses in use in the fullest subnet at its fullest moment.
-    /// That includes addresses kept for static pods, and released ones in their cooling period.
+    /// The highest allowed percentage of addresses in use, in any subnet at any moment. Addresses
+    /// that are reserved for static pods count as in use. So do released addresses that cannot be
+    /// reused yet.
     pub subnet_used_percent: Option<f64>,
-    /// The limit for the estimated peak use of a subnet if the scenario kept running. It may be
-    /// more than 100.
+    /// The highest allowed forecast of a subnet's peak use, as a percentage of its size. The
+    /// forecast assumes that the scenario keeps running, so the limit may be above 100.
     pub forecast_used_percent: Option<f64>,
-    /// The limit for the share of planned pods that had not been started when the churn ended.
+    /// The highest allowed percentage of planned pods that were never started, because the run
+    /// ended first.
     pub skipped_percent: Option<f64>,
 }
 
-/// Returns the TOML text of the named built-in scenario. Without a name, it lists all of them with
-/// their first lines.
+/// Returns the TOML text of the named built-in scenario. Without a name, returns a list of all
+/// built-in scenarios, each with the comment on its first line.
 pub fn describe(name: Option<&str>) -> String {
     let part = |(known, text): (&str, &str)| match name {
         Some(name) => known.eq_ignore_ascii_case(name).then(|| text.to_owned()),
@@ -286,16 +288,20 @@ impl Allocate {
 
 impl Thresholds {
     /// Adds a default threshold that fails the run if a subnet becomes full, unless the scenario
-    /// tolerates failures. A subnet can run out without any failed ADD, because an ADD waits for a
-    /// released address to finish its cooling period.
+    /// tolerates failures.
+    ///
+    /// The threshold on failures would not always catch this. In a full subnet, an ADD can wait for
+    /// a released address to become reusable, and then succeed.
     pub(crate) fn forbid_full_subnets(&mut self) {
         if self.failed_percent == 0.0 {
             self.subnet_used_percent.get_or_insert(FULL_PERCENT);
         }
     }
 
-    /// Returns the limit for a subnet's estimated peak use. Without an explicit threshold, it is
-    /// 100% plus an allowance for the tolerated failures, because failed pods take no address.
+    /// Returns the highest allowed forecast of a subnet's peak use, in percent.
+    ///
+    /// Without an explicit threshold, the limit is 100%. It is higher if the scenario tolerates
+    /// failed ADDs, because the pods that fail need no address.
     pub(crate) fn forecast_limit_percent(&self) -> f64 {
         let tolerated = (10_000.0 / (100.0 - self.failed_percent).max(1e-4)).ceil();
         self.forecast_used_percent

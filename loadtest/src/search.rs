@@ -8,17 +8,19 @@ use crate::{Error, churn};
 
 /// The search ends once the lowest failing load is at most this many times the highest passing one.
 const PRECISION: f64 = 1.1;
-/// The ADD latency threshold to use if the scenario sets none. Without one, servers that fall
-/// behind would keep passing until ADDs time out.
+/// The threshold for the ADDs' p99 latency, if the scenario sets none. Without such a threshold,
+/// overloaded servers would pass every trial until ADDs started to time out.
 const ADD_P99_MS: f64 = 5_000.0;
 
-/// Runs the scenario with its pods multiplied by different factors, on the same nodes and subnets.
-/// It doubles or halves the factor until the result changes, and then bisects. `run` must give each
-/// trial empty subnets.
+/// Searches for the highest load that meets the thresholds. Each trial runs the scenario with its
+/// pod counts multiplied by a factor, on the same nodes and subnets. The factor is doubled or
+/// halved until the result changes, and then bisected. `run` must give each trial empty subnets.
 ///
-/// Returns the report of the best trial, or of the last one if none passed or it assigned addresses
-/// incorrectly. An interrupted trial proves nothing, so it is reported only if it is the first or
-/// was incorrect.
+/// Normally returns the report of the best trial that passed. If none passed, or if the last trial
+/// assigned addresses incorrectly, returns the last trial's report.
+///
+/// An interrupted trial proves nothing about the limit. So its report is returned only if it is the
+/// first trial, or if it assigned addresses incorrectly.
 pub(crate) fn search(
     scenario: &Scenario,
     trials_max: u32,
@@ -76,8 +78,9 @@ pub(crate) fn search(
     Ok(report)
 }
 
-/// Returns the factor for the first trial. It halves the load until the forecast meets the
-/// thresholds, so that no trial is wasted far above the limit.
+/// Returns the load factor for the first trial. Starting from 1, the factor is halved until the
+/// forecast of address use meets the thresholds. This avoids wasting trials on loads that are
+/// clearly too high.
 fn first_factor(base: &Churn) -> Result<f64, Error> {
     for halvings in 0..20 {
         let factor = 0.5_f64.powi(halvings);
@@ -113,8 +116,8 @@ fn try_factor(
         .map(|round| round.counts(ADD))
         .map(|(done, failed)| done + failed)
         .sum();
-    // Count the individually arriving pods by their mean rate instead of their actual number. A
-    // short trial draws too few of them to show the rate.
+    // For pods that arrive at random times, use their configured mean rate instead of their actual
+    // number. In a short trial, the actual number varies too much by chance.
     let others = adds.saturating_sub(churn::initial_pods(&scaled) + churn::drawn_arrivals(&scaled));
     let seconds = f64::from(base.seconds);
     let trial = Trial {

@@ -28,8 +28,10 @@ use ranges::Ranges;
 /// The name prefix of the vSwitches, zones and nodes of a scenario, if the run leaves them in
 /// place.
 pub(crate) const PREFIX: &str = "load";
-/// The name of the simulated Kubernetes cluster for runs that leave their objects in place and
-/// report no Kubernetes state. It needs a separate name, because once a cluster has had an
+/// The name of the simulated Kubernetes cluster for runs that send only ADDs, without reporting
+/// pods as an operator would. It is used if the run leaves its objects in place.
+///
+/// These runs cannot share a name with runs that do report pods. Once a cluster has had an
 /// operator, the servers wait for that operator to return.
 const CLUSTER_WITHOUT_FACTS: &str = "load-without-facts";
 /// The name of the CNI network in the simulated ADDs.
@@ -38,8 +40,9 @@ pub(crate) const NETWORK: &str = "pod-network";
 pub(crate) const NAMESPACE: &str = "load-pods";
 /// The boot id of all simulated nodes. It is constant because they never reboot.
 pub(crate) const BOOT_ID: &str = "5b1c9d0e-7f42-4a86-9d13-2c60f7e8ab94";
-/// The assumed rate of calls in a closed loop, for the estimate in the plan that the user confirms.
-/// It covers the ADDs of fast servers and the DELs of the clean-up.
+/// The rate of calls that a closed-loop round is assumed to reach. It is used to estimate the
+/// number of calls in the plan that the user confirms. It is high enough for the ADDs of fast
+/// servers plus the DELs of the clean-up.
 pub(crate) const FASTEST_PER_SECOND: u64 = 100_000;
 /// The lowest cluster version whose servers isolate a load test from real nodes and pods.
 const ISOLATING_VERSION: u32 = 7;
@@ -68,8 +71,8 @@ pub(crate) struct Prepared {
     pub(crate) members: usize,
     pub(crate) nodes: Vec<Node>,
     pub(crate) subnets: Vec<Subnet>,
-    /// The name of the simulated Kubernetes cluster, which is part of every attachment key and
-    /// claim name.
+    /// The name of the simulated Kubernetes cluster. It is sent with every ADD and DEL, and is part
+    /// of every claim's name.
     pub(crate) cluster: String,
     /// The connection options, for creating further clients.
     pub(crate) options: Options,
@@ -85,8 +88,8 @@ pub(crate) struct Node {
     pub(crate) vswitch: usize,
 }
 
-/// A subnet as it was actually created. Its name and range may differ from the requested ones, but
-/// its size is the same.
+/// A subnet as it was actually created. Its name and address range may differ from those requested,
+/// but it has the requested size.
 #[derive(Clone, Debug)]
 pub(crate) struct Subnet {
     pub(crate) name: String,
@@ -98,10 +101,10 @@ pub(crate) struct Subnet {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
     Nothing,
-    /// Keep them if only load tests use the cluster and no earlier run's objects conflict.
-    /// Otherwise use temporary ones.
+    /// Keep the subnets and nodes if only load tests use the cluster, and they do not conflict with
+    /// an earlier run's objects. Otherwise create temporary ones.
     OnOwnCluster,
-    /// Always keep them, and refuse to run if that is not possible.
+    /// Always keep the subnets and nodes, and refuse to run if that is not possible.
     Always,
 }
 
@@ -209,8 +212,8 @@ async fn begin(
 }
 
 /// Finds the server that reports itself as the leader, and returns its endpoint and status. It
-/// tries the `given` endpoints first, and then the endpoint that those servers name as the
-/// leader's.
+/// tries the `given` endpoints first. If one of those servers names another server as the leader,
+/// it also tries that one.
 pub(crate) async fn leader(
     client: &Client,
     given: &[String],
@@ -308,8 +311,8 @@ pub(crate) fn now_ms() -> u64 {
     now_ns() / 1_000_000
 }
 
-/// Returns the wall-clock time in nanoseconds. It makes each run's ids unique, because the servers
-/// would refuse an ADD with ids that an earlier run has already used.
+/// Returns the wall-clock time in nanoseconds. It is mixed into each run's ids to make them unique.
+/// The servers would refuse an ADD whose ids an earlier run has already used.
 fn now_ns() -> u64 {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
     since_1970.map_or(0, |since| since.as_nanos() as u64)

@@ -10,7 +10,8 @@ use super::{Amount, Thresholds};
 use crate::scenario::replay::Replay;
 pub use arrivals::Stage;
 
-/// The cooling period before an address is reused that the servers apply if `cooling_ms` is 0.
+/// How long the servers wait before they reuse a released address, if the scenario's `cooling_ms`
+/// is 0.
 const DEFAULT_COOLING_MS: u64 = 30_000;
 
 /// A scenario in which the pods of simulated workloads start, run for a while, and stop.
@@ -32,14 +33,17 @@ pub struct Churn {
     pub cooling_ms: u64,
     /// The length of the churn, counted from when the initial pods are running.
     pub seconds: u32,
-    /// Whether the run starts with the individually arriving pods and Jobs that would already be
-    /// running in a steady state. The default is true only in a search.
+    /// Whether the run starts in a steady state, with the randomly arriving pods and Jobs that
+    /// would already be running by then. The default is true for `berth-loadtest search`, and false
+    /// otherwise.
     pub standing_pods: Option<bool>,
-    /// The rate at which individual pods (single pods) arrive, as a Poisson process.
+    /// The mean rate at which pods arrive one by one, at random times (a Poisson process). The code
+    /// calls these pods single pods.
     pub arrivals_per_second: f64,
     /// Stages that change `arrivals_per_second` over time.
     pub stages: Vec<Stage>,
-    /// The mean lifetime of an individually arriving pod. Lifetimes are exponentially distributed.
+    /// The mean lifetime of the pods that arrive one by one. Lifetimes are exponentially
+    /// distributed.
     pub stay_seconds_mean: f64,
     /// How long a pod keeps its address after its lifetime ends or it is deleted.
     pub termination_seconds: f64,
@@ -149,9 +153,9 @@ impl Churn {
         short.into_iter().chain(self.stateful_set.clone()).collect()
     }
 
-    /// Returns true if the scenario uses only the workloads that releases up to 0.3.0 supported.
-    /// For such scenarios, the report's counts and the objects left on the cluster stay as in those
-    /// releases.
+    /// Returns true if the scenario uses only the kinds of workload that releases up to 0.3.0
+    /// supported. Such a scenario runs as it did in those releases. Its report counts requests in
+    /// the same way, and it leaves the same objects on the cluster.
     pub(crate) fn has_only_short_forms(&self) -> bool {
         let tables = self.deployment.len() + self.jobs.len() + self.stateful_set.len();
         tables + self.drains().count() == 0 && self.replay.is_none()
@@ -345,8 +349,8 @@ impl Churn {
         warnings
     }
 
-    /// Returns warnings about why the run may use a different number of addresses than the
-    /// scenario's author expects.
+    /// Returns warnings about settings that may make the run use more or fewer addresses than the
+    /// user expects.
     pub(crate) fn address_warnings(&self) -> Vec<String> {
         if let Some(replay) = &self.replay {
             return replay.warnings(self);

@@ -65,8 +65,9 @@ pub fn load(path: &Path) -> Result<Churn, Error> {
     })
 }
 
-/// Returns the cooling period to configure for the subnets. A faster replay shortens it, so that
-/// the same number of addresses is cooling as in real time.
+/// Returns how long the subnets should wait before reusing a released address. A faster replay
+/// shortens this cooling period by the same factor. The number of waiting addresses is then the
+/// same as in the recorded cluster.
 pub(crate) fn cooling_ms(churn: &Churn) -> u64 {
     churn.replay.as_ref().map_or(churn.cooling_ms, |replay| {
         (churn.effective_cooling_ms() as f64 / replay.speed(churn)).ceil() as u64

@@ -31,8 +31,8 @@ impl Scenario {
     }
 }
 
-/// Rejects an unquoted `cidrs` value that mixes IPv4 and IPv6. It would be ambiguous, because a
-/// comma separates both subnets and the two families of one dual-stack subnet.
+/// Rejects an unquoted `cidrs` value that mixes IPv4 and IPv6. Such a value is ambiguous: a comma
+/// could separate two subnets, or the two CIDRs of one dual-stack subnet.
 fn check_families(text: &str) -> Result<(), String> {
     let mut cidrs = text.split(',');
     let is_mixed =

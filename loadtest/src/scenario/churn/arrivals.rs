@@ -1,12 +1,12 @@
-//! Computes the arrival rate of individually arriving pods (single pods) over time, and the
-//! expected numbers of pods that follow from it.
+//! Computes the arrival rate over time of the pods that arrive one by one (single pods). From that
+//! rate, it derives how many such pods to expect.
 
 use serde::{Deserialize, Serialize};
 
 use super::Churn;
 
-/// A period in which the arrival rate changes linearly from its previous value, as in k6's
-/// `ramping-arrival-rate`.
+/// A period in which the arrival rate changes linearly from its previous value to a new one. It
+/// works like a stage of `ramping-arrival-rate` in the load testing tool k6.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Stage {

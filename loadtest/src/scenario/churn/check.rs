@@ -6,8 +6,8 @@ use crate::scenario::require;
 /// The most pods that a scenario may run at the same time. Each running pod uses memory in the load
 /// tester, while pods that have ended use none.
 const PODS_AT_ONCE_MAX: u64 = 50_000_000;
-/// The most steady-state pods that a run may start with. The plan holds all of them in memory
-/// before the first one starts.
+/// The maximum number of pods that may already be running when a run starts in a steady state. The
+/// plan holds all of them in memory before the first one is created.
 const STANDING_PODS_MAX: f64 = 2e6;
 /// The most nodes that a scenario may simulate.
 const NODES_MAX: u32 = 1_000_000;

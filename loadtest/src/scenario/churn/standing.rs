@@ -1,5 +1,5 @@
-//! Computes the standing pods: those that would already be running at the start of a run if the
-//! churn had always been going on.
+//! Computes which pods would already be running at the start of a run, if the scenario's churn had
+//! been going on for a long time. The code calls them standing pods.
 
 use super::{Churn, Jobs};
 
@@ -21,9 +21,9 @@ impl Churn {
         (self.earlier_arrival_rate() * life_seconds).round() as u32
     }
 
-    /// Returns the remaining lifetime, in seconds, of each earlier burst of `jobs` that is still
-    /// running at the start. Jobs whose first burst comes after more than one period have no
-    /// earlier bursts.
+    /// Returns how many more seconds each earlier burst of `jobs` keeps running. An earlier burst
+    /// is one that would have begun before the run. There are none if the first burst is scheduled
+    /// later than one period (`every_seconds`) after the start.
     pub(crate) fn standing_bursts(
         &self,
         jobs: &Jobs,

@@ -17,8 +17,8 @@ const COLUMNS: [&str; 7] = [
 /// The number of bytes to read from the start of the file in order to detect its format.
 const HEAD_BYTES: u64 = 64 << 10;
 
-/// The pseudo-revision of the rows that list the pods that already had an address when the exported
-/// period began.
+/// The revision given to rows that are not real changes. These rows list the pods that already had
+/// an address when the exported period began.
 pub(super) const STANDING: u64 = 0;
 
 /// One change to the ledger, as read from an exported history.
@@ -351,8 +351,9 @@ impl Row {
 }
 
 impl Holding {
-    /// Converts a pod's entry in the list of initial addresses into the row that the table and CSV
-    /// formats have for it.
+    /// Converts an entry of a JSON or YAML export's list of already running pods into a row. The
+    /// result matches the row that the table and CSV formats have for such a pod. Returns `None` if
+    /// the entry is not about a pod.
     fn row(&self, since_ms: u64) -> Option<Row> {
         let [namespace, pod, node] = [&self.namespace, &self.pod, &self.node]
             .map(|name| name.as_deref().unwrap_or_default());

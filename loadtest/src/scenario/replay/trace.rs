@@ -17,8 +17,8 @@ pub(crate) struct Trace {
     /// The subnets that pods used, ordered by address. A single `None` entry represents all subnets
     /// whose creation the history does not show.
     pub(super) subnets: Vec<Option<IpNet>>,
-    /// The cooling period before an address is reused. It is the longest among the subnets' most
-    /// recent values.
+    /// How long a released address waits before it is reused. If the subnets differ, this is the
+    /// longest of their most recent settings.
     pub(super) cooling_ms: u64,
     /// The number of warm (pre-allocated) addresses per node. It is the mean of the nodes' most
     /// recent settings.
@@ -117,8 +117,9 @@ impl Trace {
                 self.stays[at].claim = self.stays[at].claim.or(claim);
             }
             if let Some(node) = new {
-                // If an earlier pod still appears to have this address, end it now. A filter may
-                // have dropped its release from the export.
+                // If an earlier pod still appears to have this address, record that it releases the
+                // address now. The export may have been filtered, so the real release may be
+                // missing.
                 if let Some(at) = running.insert((&row.key, node), self.stays.len()) {
                     self.stays[at].until_ms = Some(self.length_ms);
                 }
@@ -129,8 +130,10 @@ impl Trace {
     }
 }
 
-/// Removes redundant rows about pods that were already running. Each part of a concatenated export
-/// lists such pods, but a row is needed only if no earlier part mentions its address.
+/// Removes redundant rows about pods that were already running.
+///
+/// An export can consist of several concatenated parts, and each part begins by listing the running
+/// pods. Such a row is needed only if no earlier part mentions its address.
 fn drop_later_standing(rows: &mut Vec<Row>) {
     let standing = rows.iter().filter(|row| row.revision == STANDING);
     let mut first_ms: HashMap<_, _> = standing.map(|row| (row.key.clone(), row.time_ms)).collect();
@@ -195,8 +198,9 @@ fn address_changes(rows: &[Row]) -> Result<Vec<(Option<IpNet>, &Row)>, String> {
     Ok(changes)
 }
 
-/// Returns the recorded nodes, with their subnets. They are interleaved so that any prefix of the
-/// list is spread over the subnets in the same proportions as the whole.
+/// Returns the recorded nodes, each with its subnet. A scaled-down replay uses only the first part
+/// of this list. So the nodes are interleaved, which gives any first part the same mix of subnets
+/// as the whole list.
 fn places<'a>(changes: &[(Option<IpNet>, &'a Row)]) -> Vec<Place<'a>> {
     let mut by_subnet: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
     for (subnet, row) in changes {
@@ -218,8 +222,9 @@ fn places<'a>(changes: &[(Option<IpNet>, &'a Row)]) -> Vec<Place<'a>> {
     ranked.into_iter().map(|(_, place)| place).collect()
 }
 
-/// Returns the cooling period, taken from the events that release addresses. Those show it even if
-/// the subnet's creation is no longer in the history.
+/// Returns how long a released address waits before it is reused (the cooling period). It is read
+/// from the events that release addresses, because the event that created the subnet may no longer
+/// be in the history.
 fn cooling_ms(changes: &[(Option<IpNet>, &Row)]) -> u64 {
     let periods = changes
         .iter()
