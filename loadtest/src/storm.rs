@@ -1,6 +1,9 @@
-//! Simulates many nodes failing at once, so that their pods with static addresses restart on other
-//! nodes. It checks that each pod keeps its address and that no address has two holders. It also
-//! measures the time from declaring a node dead until its pods have their addresses elsewhere.
+//! Simulates many nodes failing at once. The pods of those nodes have static addresses, and are
+//! restarted on other nodes.
+//!
+//! The test checks that each pod keeps its address, and that no two pods ever have the same
+//! address. It also measures the time from declaring a node dead until its pods have their
+//! addresses on other nodes.
 
 mod cast;
 mod held;
@@ -35,8 +38,9 @@ pub struct Storm {
     pub dying: u32,
     /// How the failed nodes are declared dead to the servers.
     pub word: Word,
-    /// If true, the nodes are declared dead although their pods keep running, so the check must
-    /// report every moved address as a duplicate. Only a test sets this.
+    /// If true, the nodes are declared dead although their pods keep running. Every moved address
+    /// is then really in use twice. Only a test sets this, to verify that the check finds these
+    /// duplicates.
     pub is_word_wrong: bool,
 }
 
@@ -53,8 +57,8 @@ pub struct Stormed {
     /// The number of ADDs that did not succeed within their deadline, for each reason. Must be
     /// empty.
     pub failed: BTreeMap<String, u64>,
-    /// The checks of the clients' own records during the run, and their comparison with the ledger
-    /// at the end.
+    /// The results of the address checks. The clients check their own records during the run, and
+    /// compare them with the ledger at the end.
     pub correctness: Correctness,
     /// The number of queries that asked the history which sandbox held an address at a given time.
     pub history_asked: usize,

@@ -11,7 +11,7 @@ use std::future::Future;
 
 /// One kind of request that a load sends repeatedly.
 pub(crate) trait Target: Clone + 'static {
-    /// Sends the request with this number. An error is a short description of the cause, taken from
-    /// a small set so that errors can be grouped.
+    /// Sends the request with this number. An error is a short description of the cause. Use only a
+    /// few distinct strings, because the report groups errors by their text.
     fn perform(&self, number: u64) -> impl Future<Output = Result<(), String>>;
 }

@@ -52,8 +52,8 @@ pub(crate) fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
     })))
 }
 
-/// A reader that converts UTF-16 to UTF-8 in chunks, so that the caller's size limits apply before
-/// the memory fills up.
+/// A reader that converts UTF-16 to UTF-8. It works in small chunks, so that the caller can reject
+/// an oversized file without the whole file being read into memory.
 struct Utf16 {
     file: BufReader<File>,
     unit: fn([u8; 2]) -> u16,

@@ -11,8 +11,8 @@ use crate::cluster::names;
 
 /// The servers' default cooling period before a released address is reused.
 const COOLING_MS: u64 = 30_000;
-/// The number of bytes that one ADD or DEL adds to the ledger's history, including the event that
-/// ends its cooling period. The value was measured and rounded up.
+/// The number of bytes that one ADD or DEL adds to the ledger's history. It includes the later
+/// event that makes a released address free again. The value was measured and rounded up.
 const BYTES_PER_CALL: u64 = 250;
 
 #[derive(Debug)]
@@ -30,8 +30,9 @@ impl Plan {
         has_tls: bool,
     ) -> Result<Self, Error> {
         let mut subnets = ranges::parse(wanted.cidrs)?;
-        // With TLS, reporting Kubernetes state requires the names reserved for load tests, because
-        // an administrator's certificate may report only under those.
+        // With TLS, a run that reports simulated pods must use the names that are reserved for load
+        // tests. The servers accept such reports from an administrator's certificate only under
+        // those names.
         let needs_reserved = has_tls && wanted.facts.is_some();
         let may_keep = wanted.keep != Keep::Nothing && !found.is_shared() && !needs_reserved;
         if may_keep && let Some(plan) = Self::kept(wanted, found, &subnets) {
@@ -67,8 +68,9 @@ impl Plan {
         })
     }
 
-    /// Returns a plan that uses the command's own names and ranges, whose objects stay after the
-    /// run. Returns `None` if an earlier run's objects conflict with them.
+    /// Returns a plan that uses the command's fixed names and the requested ranges. The objects of
+    /// such a plan stay on the cluster after the run. Returns `None` if they would conflict with an
+    /// earlier run's objects.
     fn kept(wanted: &Wanted<'_>, found: &Inventory, subnets: &[Ranges]) -> Option<Self> {
         let prefix = wanted.prefix;
         let plan = |note| Self {
@@ -88,8 +90,9 @@ impl Plan {
         };
         let has = earlier.iter().map(|row| (ranges::of(row), row.cooling_ms));
         let is_same = has.eq(subnets.iter().map(|subnet| (subnet.clone(), cooling_ms)));
-        // Reuse an earlier run's subnets only for plain ADDs, for example after `fill`. Pods that
-        // are reported to the servers could run into the earlier run's claims.
+        // Reuse an earlier run's subnets, such as those of `fill`, only if this run sends nothing
+        // but ADDs. If it also reported pods to the servers, those pods could get the static
+        // addresses of the earlier run's pods.
         let may_reuse = is_same && prefix == super::PREFIX && wanted.facts.is_none();
         let summary = found.summary(Some(prefix));
         let note = format!(
@@ -98,8 +101,8 @@ impl Plan {
         may_reuse.then(|| plan(Some(note)))
     }
 
-    /// Describes the plan and its effects, for a user who must confirm it on a cluster that others
-    /// use.
+    /// Describes the plan and its effects. The user must confirm this text if the cluster has other
+    /// users.
     pub(super) fn text(&self, wanted: &Wanted<'_>, found: &Inventory, leader: &str) -> String {
         let calls = wanted.calls.saturating_add(2 * u64::from(wanted.nodes));
         let history = history(&found.status.clone().unwrap_or_default(), calls);

@@ -7,8 +7,9 @@ use ipnet::IpNet;
 
 use crate::Error;
 
-/// The ranges from which substitute subnets are taken. RFC 1112 and RFC 3849 reserve them, so
-/// neither a VPC nor a network that is added during the run is likely to need them.
+/// The address ranges from which a run takes its subnets if it cannot use the requested ones. RFC
+/// 1112 and RFC 3849 reserve these ranges. So they are unlikely to conflict with a VPC, or with a
+/// subnet that someone adds during the run.
 const SPARE: [IpNet; 2] = [
     IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(240, 0, 0, 0)), 5),
     IpNet::new_assert(

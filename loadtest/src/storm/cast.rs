@@ -25,16 +25,16 @@ const PREFIX: &str = "storm";
 const STATEFUL_SET: &str = "StatefulSet/storm";
 /// The test's subnet, which has room for four thousand pods.
 const CIDR: &str = "10.200.0.0/20";
-/// The deadline of each ADD, as a container runtime would set it. It is long enough for an ADD that
-/// waits until its old node is declared dead.
+/// The deadline of each ADD, like the one that a container runtime would set. A rescheduled pod's
+/// ADD must wait until the pod's old node is declared dead, and the deadline allows for that.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The number of concurrent ADDs while the initial pods are started.
 const STARTED_TOGETHER: usize = 128;
 /// How long to wait before declaring the nodes dead, so that all ADDs of the rescheduled pods have
 /// arrived and are waiting.
 const CALM: Duration = Duration::from_secs(1);
-/// The number of concurrent history queries. A server has four low-priority history readers, so
-/// further queries would only use up their deadline in its queue.
+/// The number of concurrent history queries. A server answers these with four low-priority readers.
+/// Any further query would only wait in the server's queue, while its deadline runs out.
 const ASKED_TOGETHER: usize = 4;
 
 /// The simulated nodes and pods of the mass node failure test, and the record of their ADDs.
@@ -114,9 +114,9 @@ impl Cast {
         lost.enumerate().map(next).collect()
     }
 
-    /// Sends the ADDs of the `moved` sandboxes, whose addresses the old sandboxes still hold. It
-    /// then declares all failed nodes dead at once, and records how long each ADD took from that
-    /// moment.
+    /// Runs the mass failure. First it sends the ADDs of the `moved` sandboxes. These have to wait,
+    /// because the old sandboxes still hold the addresses. Then it declares all failed nodes dead
+    /// at once, and records how long each ADD takes from that moment.
     pub(super) async fn storm(
         &self,
         pods: &[Pod],
@@ -210,8 +210,8 @@ impl Cast {
         }
     }
 
-    /// Returns what is certain about these sandboxes: each of them held its addresses at the time
-    /// when its ADD was answered.
+    /// Returns, for each address of these pods, a time at which the pod's sandbox definitely held
+    /// it. That is the time at which its ADD was answered.
     pub(super) fn known(&self, pods: &[Pod]) -> Vec<Known> {
         let given = self.given.borrow();
         let of = |pod: &Pod| {
@@ -227,8 +227,8 @@ impl Cast {
         pods.iter().flat_map(of).collect()
     }
 
-    /// Asks the history who held each address at the `known` time, and describes the answers that
-    /// differ from the clients' records.
+    /// Checks the ledger's history against the clients' records. For each entry of `known`, it asks
+    /// who held the address at that time. Returns a description of each answer that differs.
     pub(super) async fn differing(&self, known: &[Known]) -> Result<Vec<String>, Error> {
         let ask = |known: &Known| {
             let request = WhoHasRequest {

@@ -12,8 +12,8 @@ pub struct Known {
     pub holder: String,
 }
 
-/// Describes each case in which the history contradicts `known`. `told` has the sandbox that the
-/// history names for each entry, or `None` if it shows the address as not held.
+/// Describes each case in which the history contradicts `known`. For each entry of `known`, `told`
+/// has the sandbox that held the address according to the history, or `None` if no sandbox did.
 pub fn differing(known: &[Known], told: &[Option<String>]) -> Vec<String> {
     let pairs = known.iter().zip(told);
     let differ = pairs.filter(|(known, told)| told.as_ref() != Some(&known.holder));

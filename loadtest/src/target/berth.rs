@@ -17,8 +17,8 @@ use crate::setup::{self, Prepared};
 
 /// The deadline of each ADD. No ADD takes this long under a load that the servers can sustain.
 const DEADLINE_MS: u64 = 10_000;
-/// How many pods are reported ahead of their ADDs, because an operator sees a pod before the
-/// container runtime does.
+/// Pods are reported to the servers this many ADDs ahead of their own ADD. This imitates a real
+/// cluster, where the operator sees a pod before the container runtime does.
 const KNOWN_AHEAD: u64 = 1_024;
 
 #[derive(Clone)]
@@ -50,9 +50,9 @@ impl BerthAdd {
         })
     }
 
-    /// Checks the answers so far for duplicate addresses, and returns them as a [`Book`]. No
-    /// address is ever released, so the check can wait until the load is over and does not slow it
-    /// down.
+    /// Checks the answers so far for duplicate addresses, and returns them as a [`Book`]. This
+    /// target never releases an address, so the check can be done after the load is over. That
+    /// keeps it from slowing the load down.
     pub(crate) fn into_book(self) -> Book {
         let mut book = Book::without_releases();
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);

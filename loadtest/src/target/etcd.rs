@@ -19,8 +19,8 @@ use crate::etcdserverpb::{
 use crate::random::mix;
 use crate::report::elections::Server;
 
-/// The size of each key. With the value, it makes the transaction about as large as an ADD. The
-/// transaction contains the key twice.
+/// The size of each key. It is chosen together with `VALUE_BYTES`, so that a transaction is about
+/// as large as an ADD. Note that the transaction contains the key twice.
 const KEY_BYTES: usize = 40;
 /// The size of each value, chosen so that a transaction is about as large as an ADD.
 const VALUE_BYTES: usize = 200;
