@@ -1,9 +1,11 @@
 //! The stream from which nodes learn about the pod network: its subnets, the other nodes, and which
 //! node has each address.
 //!
-//! Every replica converts the changes that it applies into encoded batches (see `feed`), so that a
-//! new leader can resume the streams of the previous one. All watchers share this backlog, and a
-//! [`Watcher`] only stores its revision in it. None of this runs on the threads that serve ADDs.
+//! Each replica turns the ledger's changes into encoded batches (see `feed`), and keeps the recent
+//! ones in a backlog. Followers do this too, so that a new leader can resume the streams of the
+//! previous one. All watchers share the backlog, and a [`Watcher`] only stores how far it has got.
+//!
+//! None of this runs on the threads that serve ADDs.
 
 mod backlog;
 mod changes;
@@ -41,8 +43,9 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 /// How long a snapshot is reused, so that nodes which start together share it. A node that starts
 /// later gets a new snapshot, rather than an old one followed by many batches.
 const SNAPSHOT_REUSE: Duration = Duration::from_secs(5);
-/// With many watchers, a snapshot is reused for this long per watcher instead. In a large cluster a
-/// snapshot is expensive to build, and batches are sent less often.
+/// With many watchers, a snapshot is reused for longer: this time multiplied by the number of
+/// watchers. In a large cluster a snapshot is expensive to build, and fewer batches follow it
+/// because they are sent less often.
 const SNAPSHOT_REUSE_PER_WATCHER: Duration = Duration::from_millis(5);
 
 /// The source of the nodes' network streams. There is one per process, which all clones share.
@@ -85,11 +88,12 @@ pub struct Watcher {
     backlog: watch::Receiver<Backlog>,
     node: (NodeId, NodeName),
     encoding: Encoding,
-    /// The node has received all changes up to `revision` of the ledger that `origin` identifies.
+    /// `origin` identifies a ledger, and changes when that ledger is restored or replaced. The node
+    /// has received all of that ledger's changes up to `revision`.
     origin: String,
     revision: Revision,
-    /// The revision that the backlog must reach before the next messages are sent. It starts as the
-    /// ledger's revision at the time of the call, and is `None` once the node has caught up.
+    /// The next messages are only sent once the backlog has reached this revision. It starts as the
+    /// ledger's revision when the watch began, and is `None` once the node has caught up.
     begins_at: Option<Revision>,
 }
 
@@ -119,8 +123,8 @@ impl Network {
         &self.0.watchers.runtime
     }
 
-    /// Starts a stream for a registered node that already has all changes up to `revision` of the
-    /// ledger that `origin` identifies.
+    /// Starts a stream for a registered node. `origin` and `revision` say which ledger the node has
+    /// followed so far, and up to which change.
     ///
     /// This only works on the leader. A follower learns of a commit one heartbeat later, and cannot
     /// tell how far behind it is.
@@ -166,9 +170,9 @@ impl Network {
         drop(fed.wait_for(|fed| *fed >= Some(revision)).await);
     }
 
-    /// Returns a snapshot of the whole network that the backlog can continue from, reusing a recent
-    /// one if possible. The lock makes concurrent callers wait for the same snapshot instead of
-    /// each building one.
+    /// Returns a snapshot of the whole network. Reuses a recent snapshot if the backlog still has
+    /// all changes made since then. Concurrent callers wait for the same snapshot instead of each
+    /// building one.
     async fn snapshot(&self, encoding: Encoding) -> Result<Snapshot, Failure> {
         let mut kept = self.0.snapshots[encoding as usize].lock().await;
         let age_max = SNAPSHOT_REUSE.max(SNAPSHOT_REUSE_PER_WATCHER * feed::watchers(&self.0));

@@ -1,9 +1,10 @@
-//! NetworkPolicies on the leader: it streams each node's rules, receives the nodes' reports, and
-//! answers administrators' queries.
+//! NetworkPolicies on the leader. This module streams each node's rules, receives the nodes'
+//! reports, and answers administrators' queries.
 //!
-//! The policy logic is in `berth-policy`. Its models only exist while some node enforces policies,
-//! and they run on a dedicated thread (see `feed`). Queries never use the models. They read the
-//! ledger and the Kubernetes state that the operator reports.
+//! The policy logic is in `berth-policy`, which keeps a model of each cluster's pods and policies.
+//! The models only exist while some node enforces policies, and they run on a dedicated thread (see
+//! `feed`). Queries do not use the models. They read the ledger and the Kubernetes state that the
+//! operator reports.
 
 mod addresses;
 mod denials;
@@ -48,8 +49,8 @@ pub struct NetworkPolicies(Arc<Shared>);
 
 struct Shared {
     reads: Reads,
-    /// The policy models and the nodes' streams. Only `thread` may take this lock, because it can
-    /// be held for up to a second.
+    /// The policy models and the nodes' streams. Only code that runs on `thread` may take this
+    /// lock, because the lock can be held for up to a second.
     hub: Mutex<Hub>,
     nodes: Mutex<Nodes>,
     denials: Mutex<Denials>,

@@ -10,8 +10,9 @@ use std::net::IpAddr;
 #[derive(Debug, Default)]
 pub struct Holders(HashMap<IpAddr, Vec<Holding>>);
 
-/// Returns the time between a holding (a period in which something had an address) and the given
-/// inclusive period, or 0 if they overlap.
+/// Returns how far apart in time a holding and a given period are, or 0 if they overlap. A holding
+/// is the time during which a pod, node or claim had an address. Both ends of the given period are
+/// inclusive.
 pub(super) fn distance_ms(holding: &Holding, from_wall_ms: u64, until_wall_ms: u64) -> u64 {
     let last_wall_ms = holding.until_wall_ms.checked_sub(1).unwrap_or(u64::MAX);
     let later_ms = holding.from_wall_ms.saturating_sub(until_wall_ms);
@@ -45,8 +46,9 @@ impl Holders {
         self.0.values().flatten()
     }
 
-    /// Returns who had the address during a flow record. The period is extended a little, because a
-    /// node's clock may differ from the times in the history.
+    /// Returns the pods, nodes or claims that had the address at the time of a flow record. The
+    /// record's period is extended a little, because its node's clock may differ from the clock of
+    /// the history.
     pub fn during(
         &self,
         address: IpAddr,
@@ -61,8 +63,9 @@ impl Holders {
         all.filter(move |one| distance_ms(one, first_wall_ms, last_wall_ms) <= CLOCKS_DIFFER_MS)
     }
 
-    /// Returns true if the record is coarse (aggregated over a long time), and more than one pod or
-    /// node had the address during it.
+    /// Returns true if we cannot tell which pod or node a flow record means by this address. That
+    /// is the case if the record is coarse (aggregated over a long time), and the address changed
+    /// hands during that time.
     pub(super) fn are_mixed(&self, address: IpAddr, record: &Record) -> bool {
         let mut names = self
             .during(address, record)

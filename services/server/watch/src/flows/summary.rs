@@ -47,8 +47,8 @@ enum Holder<'a> {
     Known(&'a Holding),
     /// The named node, using the gateway address of its pods.
     Gateway(&'a str),
-    /// One of several pods that had the address during a coarse record, which cannot tell them
-    /// apart.
+    /// The address belonged to several pods during the flow record, and the record is aggregated
+    /// too coarsely to tell them apart.
     Mixed,
 }
 
@@ -57,9 +57,11 @@ struct Summary<'a> {
     pairs: HashMap<Pair<'a>, Counts<'a>>,
     /// The gaps in the reply of each node that was queried.
     gaps: HashMap<&'a str, &'a [FlowGap]>,
-    /// The connection ends for which some node's coarse record covers several pods. Every node's
-    /// records must then treat that end as ambiguous, or the same connection would be counted
-    /// twice.
+    /// The connection ends that are ambiguous, because some node has a coarse record during which
+    /// the address belonged to several pods.
+    ///
+    /// Such an end is treated as ambiguous in the records of all nodes. Otherwise the same
+    /// connection would be counted twice, once with a pod name and once without.
     mixed: HashSet<([IpAddr; 3], u32)>,
 }
 
@@ -128,8 +130,9 @@ impl Wanted {
         ends.any(|End { address, holder }| match (self, holder) {
             (Self::All, _) => true,
             (Self::Addresses(ranges), _) => ranges.iter().any(|range| range.contains(address)),
-            // Compare only the start of the periods in which the pod had the address. They come
-            // from two history queries, and the period may have ended in between.
+            // Identify the pod by the time at which it got the address, and ignore when it lost the
+            // address. The two sides come from separate history queries, and the pod may have ended
+            // between them.
             (Self::Pods(pods), Holder::Known(one)) => pods
                 .of(address)
                 .iter()
@@ -176,8 +179,11 @@ impl<'a> Summary<'a> {
         pair
     }
 
-    /// Attributes the verdicts of a destination's node to the real sources of masqueraded
-    /// connections. That node only sees the address of the source's node.
+    /// Matches up the two halves of connections that were masqueraded on their way to another node.
+    ///
+    /// The source node knows which pod made a connection. The destination node knows whether it was
+    /// allowed or denied, but only sees the source node's address. This moves the destination
+    /// node's counts to the real source pods.
     fn join_across_nat(&mut self) {
         let mut behind: HashMap<Pair<'a>, Vec<(Pair<'a>, Tally)>> = HashMap::new();
         for (pair, counts) in &self.pairs {
@@ -204,8 +210,9 @@ impl<'a> Summary<'a> {
                     self.pairs.entry(caller).or_default().arrived = share;
                 }
             } else if total_calls(&callers) >= counts.arrived.calls() {
-                // These connections are already listed under their real sources with the verdict
-                // "unknown". Drop the duplicates, but keep the denials visible.
+                // The counts could not be divided among the source pods. The connections are
+                // already listed under those pods, with the verdict "unknown". So don't list them
+                // again under the node's address, except for the denied ones.
                 self.pairs
                     .entry(visible)
                     .or_default()
@@ -215,8 +222,9 @@ impl<'a> Summary<'a> {
         }
     }
 
-    /// Divides the destination node's verdicts among the sources behind one masqueraded address.
-    /// Returns `None` if that cannot be done without guessing.
+    /// Divides the destination node's counts of allowed and denied connections among the pods that
+    /// share one masqueraded source address. Returns `None` if that cannot be done without
+    /// guessing.
     fn shares(
         &self,
         visible: &Pair<'_>,
@@ -224,7 +232,8 @@ impl<'a> Summary<'a> {
         callers: &[(Pair<'_>, Tally)],
     ) -> Option<Vec<Stages>> {
         let sent = total_calls(callers);
-        // Give up if the node with the lower count has a gap in its records. It may have missed
+        // If the two nodes counted different numbers of connections, look at the node with the
+        // lower count. Give up if it has a gap in its records, because it may have missed
         // connections at any time in the period.
         let poorer = if sent < arrived.calls() {
             visible.source
@@ -253,10 +262,14 @@ impl<'a> Summary<'a> {
         )
     }
 
-    /// Filters out stale open connections. A node may keep tracking a connection of another node's
-    /// dead pod for days. So if a pod's own node has no record of a connection that is older than
-    /// the pod, this returns `None`. A newer one gets the verdict "unknown", because that node may
-    /// have recorded it under a host port.
+    /// Filters out stale connections, and returns the verdict to show for the others.
+    ///
+    /// A node may keep tracking a connection for days after the pod at its other end has died. Such
+    /// a connection shows up as open, but the node of the pod that now has the address has no
+    /// record of it. If the connection is older than that pod, it is stale and this returns `None`.
+    ///
+    /// If it is newer, it gets the verdict "unknown" instead of "allowed". The pod's node may have
+    /// recorded it under a host port.
     fn unless_stale(
         &self,
         pair: &Pair<'a>,

@@ -5,8 +5,10 @@ use super::{CLOCKS_DIFFER_MS, Record};
 use berth_proto::v1::FlowStage;
 use std::collections::HashMap;
 
-/// The sum of several flow records. If it has no new and no open connections, its connections are
-/// counted in a later period.
+/// The sum of several flow records.
+///
+/// Both `calls` and `open` can be 0 even though there were connections. Those connections are then
+/// counted in the records of a later period.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
     pub calls: u64,
@@ -109,8 +111,10 @@ impl Stages {
         self.admitted().calls.saturating_add(self.denied.calls)
     }
 
-    /// Returns the connections that this node let through. If it denied any, only those recorded as
-    /// passed count, because the `sent` count may then include denied ones.
+    /// Returns the connections that this node let through.
+    ///
+    /// `sent` counts connections on their way to a pod whose own rules may still deny them. So if
+    /// any connection was denied, `sent` is unreliable and only `passed` is used.
     fn admitted(&self) -> Tally {
         if self.denied.is_empty() {
             largest([self.passed, self.sent])
@@ -124,9 +128,11 @@ impl Stages {
         self.sent = Tally::default();
     }
 
-    /// Returns the part of these counts that belongs to one source behind a masqueraded address,
-    /// given what that source `sent`. Returns `None` if the connections at that time were both
-    /// allowed and denied, or neither.
+    /// Returns the part of these counts that belongs to one of the pods behind a masqueraded
+    /// address. `sent` is what that pod sent.
+    ///
+    /// The pod's connections get the verdict that this node gave to connections at the same time.
+    /// Returns `None` if it gave both verdicts then (allowed and denied), or none.
     pub fn share(&self, sent: Tally) -> Option<Self> {
         let part = |tally: Tally| {
             if tally.is_near(sent) {
@@ -149,8 +155,9 @@ impl Stages {
 }
 
 impl Counts<'_> {
-    /// Returns the connections that the other nodes forwarded towards the destination's node. If
-    /// one of them denied some, its lower count takes precedence.
+    /// Returns the connections that the other nodes forwarded towards the destination's node. This
+    /// is normally the highest count of any node. But if a node denied some connections, its count
+    /// is used, because only those that it passed could arrive.
     pub fn sent(&self) -> Tally {
         let passed = |one: &Stages| largest([one.passed, one.sent]);
         let denying = self
@@ -168,8 +175,9 @@ impl Counts<'_> {
         let sent = self.sent();
         let mut allowed = self.arrived.admitted();
         let mut unknown = Tally::default();
-        // Only add the sender's surplus if the destination's node has a gap. Otherwise a difference
-        // may just mean that the two nodes counted a connection in different periods.
+        // Connections that were sent but not recorded at the destination get the verdict "unknown".
+        // If the destination's node recorded some of them, do this only if its records have a gap.
+        // Otherwise the two nodes may simply have counted the same connection in different periods.
         if !is_guarded {
             allowed = largest([allowed, sent]);
         } else if self.arrived.is_empty() {

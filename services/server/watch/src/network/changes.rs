@@ -37,9 +37,10 @@ pub struct Location {
 
 /// The latest value of everything that changed between two revisions.
 ///
-/// A value that changed and then changed back is still included, because a node may resume from a
-/// revision in between that it got from another replica. This type does not implement `Debug`,
-/// because it contains the BGP peers' passwords.
+/// A value that changed and then changed back is still included. A node may have seen the
+/// intermediate value on another replica, and resume its stream from there.
+///
+/// This type does not implement `Debug`, because it contains the BGP peers' passwords.
 #[derive(Default)]
 pub struct Changes {
     pub subnets: Option<v1::PodSubnets>,
@@ -77,8 +78,8 @@ struct Routed {
     allocations: BTreeMap<NetworkName, usize>,
 }
 
-/// The addresses that pods have through a claim, before and after one event group. Only the
-/// allocations that the group changes are included.
+/// The static addresses (those with a claim) that pods have before and after one event group. Only
+/// covers the allocations that the group changes.
 #[derive(Default)]
 struct Statics {
     before: BTreeSet<IpAddr>,
@@ -86,7 +87,7 @@ struct Statics {
 }
 
 impl Location {
-    /// Creates a location on `node`, with a hand-over counter of 0.
+    /// Creates a location on `node`, with `handover` set to 0.
     pub fn new(node: NodeId, is_static: bool) -> Self {
         Self {
             node: node.0,
@@ -147,9 +148,9 @@ impl Tracker {
     /// Returns the complete network state for a snapshot. `ledger` must be the one that this
     /// tracker was created from.
     pub(crate) fn everything(&self, ledger: &Ledger) -> Changes {
-        // During a recovery, leave out the addresses of nodes that have not reported yet. The
-        // ledger only has the backup's data about them, while the other nodes' routes are more
-        // recent.
+        // During a recovery, leave out the addresses of nodes that have not reported their pods
+        // yet. The ledger only knows them from the backup, so the routes that other nodes already
+        // have are more recent.
         let recovery = ledger.recovery().filter(|_| self.head.is_partial);
         let is_known = |node| recovery.is_none_or(|open| !open.waiting.contains(&NodeId(node)));
         let located = |(address, state)| {
@@ -163,9 +164,10 @@ impl Tracker {
         let nodes = ledger.nodes().filter(|row| !row.zone.is_load_test());
         let nodes = nodes.map(|row| (row.id, Some(Arc::clone(row))));
         let strays = strays::routed(ledger).map(|(address, row)| {
-            // Treat a stray pod's address as static if its claim has a hand-over counter. The pod's
-            // agent may not know about the claim, and routers must not fall back to the address's
-            // previous node.
+            // This pod is running but is missing from the restored ledger, and its agent may not
+            // know that the address has a claim. Treat the address as static anyway if that claim
+            // has a `handover` counter. Without the counter, routers could fall back to the
+            // address's previous node.
             let is_announced = ledger
                 .claim_with(address)
                 .is_some_and(|claim| claim.handover != 0);
@@ -225,16 +227,18 @@ impl Tracker {
         std::mem::take(&mut self.changes)
     }
 
-    /// Returns true if this change cannot be sent incrementally. During a recovery, nodes only get
-    /// partial snapshots, because an address that one node no longer has may be in use on a node
-    /// that has not reported yet.
+    /// Returns true if this change cannot be sent as an incremental update.
+    ///
+    /// During a recovery, nodes only get snapshots that are marked as partial. An incremental
+    /// update could remove the route to an address that is still in use on a node which has not
+    /// reported yet.
     fn needs_snapshot(&self, change: &Change) -> bool {
         match change {
             Change::Recovery { .. } | Change::OwedReport { .. } | Change::Stray { .. } => true,
             Change::Address { address, .. } => self.contested.contains(address),
             Change::VSwitch { .. } if !self.contested.is_empty() => true,
-            // Switching BGP on or off adds or removes the hand-over counters of all the vSwitch's
-            // static addresses.
+            // Static addresses only have a `handover` counter if their vSwitch is announced by BGP.
+            // So switching BGP on or off changes all of them at once.
             Change::VSwitch {
                 before: Some(before),
                 after: Some(after),
@@ -243,8 +247,8 @@ impl Tracker {
             Change::Node { .. } | Change::VSwitch { .. } | Change::BgpPeer { .. } => {
                 self.head.is_partial
             }
-            // A change of the first member's data directory changes the stream's origin, which
-            // identifies the ledger.
+            // The stream's `origin`, which identifies the ledger, includes the UUID of the first
+            // member's data directory. If that changes, nodes must start again from a snapshot.
             Change::Member { id, before, after } => {
                 let is_first = self.first_member.is_none_or(|first| *id <= first);
                 is_first
@@ -305,8 +309,11 @@ impl Tracker {
         }
     }
 
-    /// Records the new hand-over counter of a claim's addresses. Call this after the event group's
-    /// other changes, which record those addresses without a counter.
+    /// Records the new `handover` counter of a claim's addresses. The counter tells routers which
+    /// location of a static address is the newest.
+    ///
+    /// Call this after recording the event group's other changes, because those set the addresses'
+    /// locations without a counter.
     fn note_handover(&mut self, before: Option<&Claim>, after: &Claim) {
         if let ClaimState::Bound { node, .. } = after.state
             && before.map_or(0, |row| row.handover) != after.handover
@@ -418,9 +425,10 @@ impl Statics {
     }
 }
 
-/// Returns the node that an address in this state is routed to. Warm (pre-allocated) and lent
-/// addresses are routed too, so that a new pod's first packet gets a reply, even while no server is
-/// reachable.
+/// Returns the node to which an address in this state is routed.
+///
+/// Addresses that a node holds ready for future pods are routed to it in advance. A new pod's first
+/// packet then gets a reply, even while no server is reachable.
 fn location(state: Option<&AddressState>, is_static: bool) -> Location {
     match state {
         Some(AddressState::Bound { node, .. }) => Location::new(*node, is_static),
@@ -435,9 +443,12 @@ fn uses_bgp(row: &VSwitch) -> bool {
     row.outside.announce == Announce::Bgp
 }
 
-/// Returns the stream's origin, which identifies this ledger's history. It combines three values,
-/// because a restore changes the cluster ID, a wiped cluster keeps the ID but has new data
-/// directories, and an in-place recovery keeps both and only has its starting revision.
+/// Returns the stream's origin, a string that changes whenever the ledger's history is replaced. It
+/// combines three values, one for each way in which that can happen:
+/// - The cluster ID changes with a restore from backup.
+/// - The first member's data directory UUID changes if the cluster is wiped but keeps its ID.
+/// - A recovery within the same cluster changes neither, so the revision at which it began is
+///   included.
 fn origin(ledger: &Ledger) -> String {
     let store = ledger.members().next().map(|member| member.store);
     let store = u128::from_be_bytes(store.unwrap_or_default());

@@ -11,21 +11,22 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// How much the pause after a batch grows for each watcher, because a batch costs one write per
-/// watcher.
+/// The pause after a batch is this time multiplied by the number of watchers, because sending a
+/// batch costs one write per watcher.
 const PAUSE_PER_WATCHER: Duration = Duration::from_micros(200);
 /// The minimum pause after a batch, which limits how often the feed runs under load.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// The maximum pause after a batch. It must stay well below the one second that an agent's ADD
 /// waits for its address to appear in the stream.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
-/// The pause between batches when there are no watchers, so that no node is waiting for them.
+/// The pause between batches when there are no watchers. It can be longer, because no node is
+/// waiting for them.
 const PAUSE_UNWATCHED: Duration = Duration::from_millis(50);
 /// The minimum time between two snapshots during a recovery, where each node's report causes a new
 /// snapshot for all nodes.
 const PARTIAL_EVERY: Duration = Duration::from_secs(1);
-/// With many watchers, the time between two snapshots during a recovery is this long per watcher.
-/// Sending a snapshot to each of 5,000 nodes takes gigabytes.
+/// With many watchers, the time between two snapshots during a recovery is this time multiplied by
+/// the number of watchers. Sending a snapshot to each of 5,000 nodes takes gigabytes.
 const PARTIAL_PAUSE_PER_WATCHER: Duration = Duration::from_millis(4);
 
 /// Converts the applied changes into batches in the backlog. Runs until the task is aborted or the

@@ -10,15 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The shortest IPv4 prefix accepted for a subnet that a node reports. No vSwitch is larger, and
-/// the limit keeps a false report from routing a larger range into the overlay.
+/// The shortest IPv4 prefix length accepted for a subnet that a node reports. No vSwitch is larger
+/// than this. The limit keeps a false report from routing a huge range into the overlay.
 const PREFIX_V4_MIN: u8 = 8;
 /// The shortest IPv6 prefix accepted for a subnet that a node reports, for the same reason as
 /// `PREFIX_V4_MIN`.
 const PREFIX_V6_MIN: u8 = 48;
 
-/// Returns the addresses of stray pods that other nodes must route, each with its stray. Addresses
-/// in a VPC are left out.
+/// Returns the addresses that other nodes must route to stray pods (running pods that a restored
+/// ledger lacks), each with its pod's record. Addresses in a VPC are left out.
 pub(crate) fn routed(ledger: &Ledger) -> impl Iterator<Item = (IpAddr, &Arc<Stray>)> {
     ledger.stray_holders().filter(
         |(address, stray)| match ledger.vswitch_containing(*address) {
@@ -48,9 +48,11 @@ pub(crate) fn subnets(ledger: &Ledger) -> BTreeMap<IpNet, BTreeSet<NetworkName>>
     subnets
 }
 
-/// Returns the subnet to route for a stray address that lies in no known subnet. This is the
-/// largest part of the subnet that its agent reported which overlaps no known one, because a
-/// vSwitch may have been enlarged after the backup.
+/// Returns the subnet to route for a pod's address that lies in none of the ledger's subnets. This
+/// can happen after a restore, for example if a vSwitch was enlarged after the backup.
+///
+/// Starts from the subnet that the pod's agent reported, and returns the largest part of it that
+/// contains the address and overlaps no `known` subnet.
 fn lost_subnet(address: IpAddr, stray: &Stray, known: &[IpNet]) -> IpNet {
     let host = IpNet::from(address);
     let mut reported = stray.bind().into_iter().flat_map(|bind| &bind.subnets);

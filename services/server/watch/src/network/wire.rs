@@ -27,8 +27,8 @@ pub enum Encoding {
 
 /// The encoded messages for the changes up to one revision.
 pub struct Batch {
-    /// The batch's messages, of which there is at least one. None has the `synced` flag, so they
-    /// suit a watcher that gets further batches right after them.
+    /// The batch's messages. There is at least one. None has the `synced` flag, which tells a node
+    /// that it is up to date, so further batches can follow them.
     pub messages: Vec<Bytes>,
     /// A copy of the last message with the `synced` flag set, which is sent in its place when this
     /// is the newest batch.
@@ -51,9 +51,11 @@ impl Batch {
     }
 }
 
-/// Encodes a snapshot of the whole network. None of its messages has the `synced` flag, because a
-/// shared snapshot may be seconds old, and the node must get the later changes before it removes
-/// any route.
+/// Encodes a snapshot of the whole network.
+///
+/// None of its messages has the `synced` flag, after which a node removes the routes that it was
+/// not told about. A shared snapshot may be seconds old, so the node must get the later changes
+/// first.
 pub(crate) fn snapshot(head: &Head, everything: &Changes, encoding: Encoding) -> Vec<Bytes> {
     let mut updates = updates(head, everything);
     updates[0].begins_snapshot = true;
@@ -94,8 +96,8 @@ fn empty(head: &Head) -> v1::NetworkUpdate {
     }
 }
 
-/// Splits the changes into one or more update messages. A node is sent before its addresses, and
-/// its removal after them.
+/// Splits the changes into one or more update messages. A new node comes before the addresses that
+/// are on it. A node's removal comes after all address changes.
 fn updates(head: &Head, changes: &Changes) -> Vec<v1::NetworkUpdate> {
     let nodes: Vec<_> = changes
         .nodes

@@ -12,10 +12,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long policy snapshots are withheld after a restore, while the nodes report their pods. The
-/// restored ledger lacks pods that started after the backup, so a snapshot would cut their
-/// connections. The wait is limited so that a dead node cannot freeze all policies; after it, nodes
-/// get partial snapshots.
+/// After a restore, nodes get no new snapshot of their policy rules for this long, so that all
+/// nodes can first report their pods. The restored ledger lacks the pods that started after the
+/// backup, and rules built from it would cut their connections.
+///
+/// The wait is limited so that one dead node cannot freeze all policies. After it, nodes get
+/// snapshots that are marked as partial.
 const RECOVERY_HOLD_MS: u64 = 60_000;
 
 /// The error for a ledger change that cannot be applied incrementally, so that the whole ledger
@@ -122,8 +124,9 @@ impl Addresses {
         self.revision
     }
 
-    /// Returns true if a snapshot that must include `revision` can be sent: the models have reached
-    /// that revision, and no recovery is withholding snapshots.
+    /// Returns true if a node can be sent a snapshot of its rules that includes `revision`. The
+    /// models must have reached that revision, and snapshots must not be on hold because of a
+    /// recovery.
     pub(crate) fn is_complete(&self, revision: Revision, now: Instant) -> bool {
         self.revision >= revision && self.held_until.is_none_or(|until| now >= until)
     }
@@ -162,8 +165,8 @@ impl Addresses {
         }
         let needs_reload = |change: &Change| match change {
             Change::Recovery { .. } | Change::OwedReport { .. } | Change::Stray { .. } => true,
-            // A change of the subnets needs a reload, because they determine which addresses are
-            // taken from the pods' status instead of the ledger.
+            // Reload if the subnets have changed. Addresses inside Berth's subnets are taken from
+            // the ledger, and all others from the pods' status in Kubernetes.
             Change::VSwitch { before, after, .. } => {
                 before.as_deref().map(cidrs) != after.as_deref().map(cidrs)
             }
