@@ -14,8 +14,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// How long after the operator's first report a node may take to start watching its rules before
-/// that is reported as a problem. Nodes need a moment to reconnect after a leader change.
+/// A node must start watching its rules within this time after the operator's first report, or that
+/// is reported as a problem. Nodes need a moment to reconnect after a leader change.
 pub(super) const SETTLE_MS: u64 = 10_000;
 
 pub(super) const UNCHOSEN: &str = "NetworkPolicies are not enforced; set Berth's Helm value network.policy to enforce, audit or off";
@@ -35,8 +35,8 @@ pub(super) struct Enforcement<'a> {
     pub nodes: &'a HashMap<String, Status>,
 }
 
-/// Returns the note for a pod on another plugin's network, whose traffic Berth does not filter.
-/// `side` names the direction: "ingress", "egress" or both.
+/// Returns the note for a pod that is on another plugin's network, where Berth does not filter its
+/// traffic. `side` names the direction: "ingress", "egress" or both.
 pub(super) fn other_network_note(pod: &Pod, side: impl std::fmt::Display) -> String {
     format!(
         "Pod {}/{} is on another plugin's network, so its {side} rules are that plugin's to enforce, not Berth's; \

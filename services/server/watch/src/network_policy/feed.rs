@@ -1,6 +1,8 @@
 //! The task that keeps the NetworkPolicy models up to date with the ledger and the reported
-//! Kubernetes state, and decides when to wake the nodes' streams. It only runs while some node
-//! watches, or may still have peer addresses in its rules.
+//! Kubernetes state. It also decides when to wake the nodes' streams.
+//!
+//! It only works while some node watches its rules, or may still have rules that allow traffic from
+//! particular pod addresses.
 
 use super::addresses::Reload;
 use super::hub::Hub;
@@ -16,31 +18,32 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-/// How much the pause after a round of updates grows for each watcher, because a round costs one
-/// update per watcher. Changes made during the pause are sent together.
+/// The pause after a round of updates is this time multiplied by the number of watchers, because a
+/// round costs one update per watcher. Changes made during the pause are sent together.
 const PAUSE_PER_WATCHER: Duration = Duration::from_micros(200);
 /// The minimum pause between two rounds of updates.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The upper limit for each of the pauses that grow with the size of the cluster.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
-/// The maximum number of watchers that are woken at once in a round. An urgent update that an ADD
-/// is waiting for therefore queues behind at most this many others.
+/// The maximum number of watchers that are woken at once. An urgent update, such as one that an ADD
+/// is waiting for, then queues behind at most this many others.
 const WAKE_AT_ONCE: usize = 32;
-/// How much the pause between checks of the waiting streams grows for each of them. Each check
-/// looks up the node in the operator's reports, under a lock that ADDs also need.
+/// Streams that wait for their first snapshot are checked periodically. The pause between checks is
+/// this time multiplied by the number of such streams. Each check looks up the node in the
+/// operator's reports, under a lock that ADDs also need.
 const PAUSE_PER_WAITING: Duration = Duration::from_micros(20);
-/// The minimum pause between two reviews of the released addresses that nodes may still admit. A
-/// review visits every node and every such address. The pause is shorter than the cooling period of
-/// an address.
+/// The minimum pause between two reviews. A review finds the released addresses that some node's
+/// rules may still allow, and has to visit every node and every such address. The pause is shorter
+/// than the delay before a released address is reused.
 const REVIEW_PAUSE: Duration = Duration::from_millis(200);
-/// How much the pause after a review grows for each released address that some node may still
-/// admit.
+/// Each released address that some node's rules may still allow adds this much to the pause after a
+/// review.
 const PAUSE_PER_STALE_PEER: Duration = Duration::from_micros(20);
 /// The minimum time between two reloads of the ledger. During a recovery, each node's report
 /// triggers a reload, which reads all allocations.
 const RELOAD_PAUSE: Duration = Duration::from_millis(500);
-/// The longest time that the feed sleeps. This also limits how late it notices that a recovery no
-/// longer withholds snapshots.
+/// The longest time that the feed sleeps. Snapshots are withheld for a while during a recovery, and
+/// this also limits how late the feed notices that this time is over.
 const IDLE: Duration = Duration::from_secs(1);
 
 struct Feed<'a> {
@@ -53,8 +56,9 @@ struct Feed<'a> {
     /// The time at which the streams that are waiting for a snapshot are next checked.
     next_admission: Instant,
     next_review: Instant,
-    /// True if some streams got no snapshot at the last check, so that the peer addresses their
-    /// nodes still have must be compared with the ledger.
+    /// True if some streams were still waiting for a snapshot at the last check. Their nodes keep
+    /// their old rules meanwhile, so the pod addresses in those rules must be compared with the
+    /// ledger.
     needs_check: bool,
     /// The watchers in the current round of updates that have not been woken yet.
     round: Vec<WatcherId>,
@@ -132,9 +136,9 @@ impl Feed<'_> {
         }
     }
 
-    /// Reviews the released addresses that some node may still admit under their old pod's rules.
-    /// Tells the allocator to assign these last, and logs a warning for each that a new pod has got
-    /// anyway.
+    /// Finds the released addresses that some node's rules may still allow, as if they belonged to
+    /// their old pods. Tells the allocator to assign these addresses last. Logs a warning for each
+    /// one that a new pod has got anyway.
     fn review(&mut self, hub: &mut Hub, now: Instant) {
         hub.prune();
         if let Some(addresses) = hub.stale_peers.review() {
@@ -155,8 +159,8 @@ impl Feed<'_> {
         let mut hub = lock(&self.shared.hub);
         match self.shared.reads.role().leads() {
             true => self.needs_reload |= !hub.stale_peers.has_taken_over(),
-            // On a follower, forget what the nodes have, because another leader is now changing
-            // their rules.
+            // On a follower, forget which addresses the nodes' rules allow, because another leader
+            // is now changing those rules.
             false => hub.stale_peers = StalePeers::default(),
         }
         for _ in 0..self.applied.len() {
@@ -165,8 +169,9 @@ impl Feed<'_> {
                 entry => self.follow(&mut hub, entry.ok()),
             }
         }
-        // Decide which streams are ready before applying the operator's changes, so that a snapshot
-        // is at least as recent as the report that allowed it.
+        // Decide which streams can get their first snapshot before applying the operator's changes.
+        // A stream becomes ready because of an operator's report, and this order ensures that its
+        // snapshot includes that report.
         let admits = !self.needs_reload && now >= self.next_admission;
         let ready = admits.then(|| hub.ready(now, |node| facts.policy_cluster_of(node)));
         hub.read_ages(facts.policy_ages_ms(), now);

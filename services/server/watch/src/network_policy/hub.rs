@@ -31,7 +31,7 @@ pub(super) struct Hub {
     switched_off: HashSet<ClusterName>,
 }
 
-/// How old the operator's data in a model was, at the time `read_at`.
+/// The age of the operator's data in a model, as measured at the time `read_at`.
 struct Age {
     age_ms: u64,
     read_at: Instant,
@@ -43,8 +43,8 @@ struct Stream {
     has_news: Arc<Notify>,
     acknowledges: bool,
     shares_rules: bool,
-    /// The state of revoking released peer addresses from the node's old rules. Only set while the
-    /// stream waits for its first snapshot.
+    /// While the stream waits for its first snapshot, the node keeps its old rules. This tracks
+    /// which released addresses must be removed from those rules. It is `None` afterwards.
     revocations: Option<Revocations>,
     /// True if the stream's snapshot was made during a recovery, and may lack some pods.
     is_partial: bool,
@@ -88,8 +88,8 @@ impl Hub {
         self.waiting.remove(&id);
     }
 
-    /// Returns true if no node has a stream, and no node is known to have peer addresses in its
-    /// rules.
+    /// Returns true if there is nothing to do: no node has a stream, and no node is known to have
+    /// rules that allow particular pod addresses.
     pub(crate) fn is_idle(&self) -> bool {
         self.streams.is_empty() && !self.stale_peers.has_nodes()
     }
@@ -122,7 +122,8 @@ impl Hub {
     pub fn attach(&mut self, id: WatcherId, cluster: ClusterName) {
         let model = self.models.by_cluster.get_mut(&cluster);
         // Check again that the model has the operator's data, which may have been withdrawn since
-        // `ready`. A model without it would allow all traffic to every pod.
+        // `ready` was called. A model without that data has no policies, so it would allow all
+        // traffic to every pod.
         let model = model.filter(|_| self.models.with_facts.contains(&cluster));
         if let Some((model, stream)) = model.zip(self.streams.get_mut(&id)) {
             model.watch(id, &stream.node, stream.shares_rules);
@@ -134,8 +135,10 @@ impl Hub {
         }
     }
 
-    /// Reloads all addresses from the ledger. Returns true if the operator's pod data must be
-    /// applied again, because that changes which addresses are taken from the pods' status.
+    /// Reloads all addresses from the ledger.
+    ///
+    /// Returns true if the operator's pod data must be applied again. Some addresses come from the
+    /// pods' status rather than from the ledger, and the reload may have changed which ones.
     pub fn load(&mut self, ledger: &Ledger, now: Instant) -> bool {
         let subnets = std::mem::take(&mut self.addresses.subnets);
         self.addresses = Addresses::load(ledger, &mut self.models, now);
@@ -164,7 +167,7 @@ impl Hub {
         Ok(())
     }
 
-    /// Records the age of each cluster's data from the operator. Call this before applying the
+    /// Records how old the operator's data is for each cluster. Call this before applying the
     /// operator's changes, so that no model appears more recent than it is.
     pub(crate) fn read_ages(&mut self, ages_ms: Vec<(ClusterName, u64)>, read_at: Instant) {
         for (cluster, age_ms) in ages_ms {

@@ -1,5 +1,5 @@
-//! Determines from the ledger alone which peer addresses must be removed from a node's rules
-//! because their pods have released them. This works even on a leader that has no report from the
+//! Finds the addresses that must be removed from a node's rules because their pods have released
+//! them. It uses only the ledger, so it works even on a leader that has no report from the
 //! operator. This module does no I/O.
 
 use berth_domain::Ledger;
@@ -10,11 +10,11 @@ use berth_proto::v1::HeldPeers;
 use berthd_replica::planted::{self, Planted};
 use std::net::IpAddr;
 
-/// Returns the peer addresses in a node's rules that have been released since the revision of those
-/// rules, even if another pod now has them.
+/// Returns the addresses that a node's rules allow, but that have been released since those rules
+/// were made. This includes addresses that another pod now has.
 ///
-/// Returns `None` during a recovery, because the ledger then lacks running pods, and assigns no
-/// addresses anyway.
+/// Returns `None` during a recovery. The ledger then lacks some running pods, and no addresses are
+/// assigned anyway.
 pub(crate) fn revoked(ledger: &Ledger, held: &HeldPeers) -> Option<Vec<IpAddr>> {
     if ledger.is_recovering() {
         return None;
@@ -37,12 +37,13 @@ pub(crate) fn revoked(ledger: &Ledger, held: &HeldPeers) -> Option<Vec<IpAddr>> 
 fn was_bound_at(ledger: &Ledger, row: &Allocation, revision: u64) -> bool {
     let is_adopted = row.parameters == UNKNOWN_PARAMETERS;
     if revision > ledger.revision().0 {
-        // The node's rules come from a different ledger. This ledger can only have those pods if
-        // they were imported or recovered.
+        // The node's rules are from a later revision than this ledger has, so they come from a
+        // different ledger. A pod from those rules can only be in this ledger if it was imported or
+        // recovered.
         return is_adopted;
     }
-    // A recovery gives running pods new generations, so these do not show when they started. It is
-    // only known that they started after the backup.
+    // A generation normally shows when a pod started. But a recovery gives new generations to the
+    // running pods that it restores. For those, we only know that they started after the backup.
     let is_from_lost_time = ledger.recovery().is_some_and(|recovery| {
         let is_before_end = recovery.closed.is_none_or(|closed| revision < closed.0);
         is_before_end && (revision > recovery.follows.0 || row.generation.0 <= recovery.follows.0)

@@ -64,8 +64,9 @@ pub(super) fn find(
             }));
         }
     }
-    // The Service exists but lacks this port. That is no error for a node's address, which may also
-    // be a load balancer's, because its other ports belong to the node itself.
+    // If the Service exists but lacks this port, return an error. The exception is a node's address
+    // that also serves as a load balancer's address, because its other ports belong to the node
+    // itself.
     match catalog
         .services
         .iter()

@@ -1,7 +1,8 @@
-//! Tracks stale peers: addresses that were removed from a policy's peer sets, but that some node
-//! still admits because it is cut off or its agent is not running. This module does no I/O.
+//! Tracks "stale peers". A peer set is the set of addresses that a policy rule allows. A stale peer
+//! is an address that was removed from such a set, but that some node still allows. That happens if
+//! the node is cut off or its agent is not running. This module does no I/O.
 //!
-//! Removals and updates get their serial numbers from the same counter. A node is assumed to admit
+//! Removals and updates get their serial numbers from the same counter. A node is assumed to allow
 //! a removed address until it acknowledges an update with a higher serial number.
 
 mod takeover;
@@ -38,18 +39,18 @@ struct Entry {
     /// The cluster and ID of the peer set that the address was removed from. `None` stands for any
     /// set that an earlier leader sent.
     set: Option<(ClusterName, u64)>,
-    /// The pod that had the address, and whose policy rights it may still carry. The default value
-    /// means that the pod is unknown.
+    /// The pod that had the address. A node may still allow the address as if it belonged to this
+    /// pod. The default value means that the pod is unknown.
     holder: Binding,
     serial: u64,
     removed_at: Instant,
-    /// A node that still admitted the address at the last review. It is checked first next time,
+    /// A node that still allowed the address at the last review. It is checked first next time,
     /// which usually avoids searching all nodes.
     node: String,
 }
 
-/// Describes an address that a new pod has got, while a node still admits it with the policy rights
-/// of its previous pod.
+/// Describes an address that has gone to a new pod, while a node still applies the previous pod's
+/// NetworkPolicy permissions to it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Reuse {
     pub node: String,
@@ -60,7 +61,7 @@ pub(super) struct Reuse {
 
 impl StalePeers {
     /// Records that a node has opened a stream, which replaces any earlier one. `held` lists the
-    /// peer addresses that the node already has, and `revision` is the ledger's current revision.
+    /// addresses that the node's current rules allow. `revision` is the ledger's current revision.
     pub fn opened(&mut self, node: &str, id: WatcherId, held: Option<&HeldPeers>, revision: u64) {
         let view = self.view(node);
         view.stream = Some(id);
@@ -75,8 +76,9 @@ impl StalePeers {
         }
     }
 
-    /// Records that these updates, which include all removals so far, were sent to a node. Returns
-    /// the serial number that the node must acknowledge, or 0 if none is needed.
+    /// Records that these updates were sent to a node. They must include all address removals so
+    /// far. Returns the serial number that the node must acknowledge, or 0 if no acknowledgement is
+    /// needed.
     pub(crate) fn sent(
         &mut self,
         node: &str,
@@ -108,14 +110,15 @@ impl StalePeers {
         self.add(removal.address, set, removal.holder, now);
     }
 
-    /// Records that an address was released. This matters for nodes whose peer sets came from an
-    /// earlier leader, because the contents of those sets are unknown.
+    /// Records that an address was released. This matters for nodes that got their rules from an
+    /// earlier leader. We don't know which addresses those rules allow, so any released address may
+    /// be among them.
     pub(crate) fn released(&mut self, address: IpAddr, holder: Binding, now: Instant) {
         self.add(address, None, holder, now);
     }
 
-    /// Returns false if the node certainly did not get this peer address through an earlier stream,
-    /// and true if it may have.
+    /// Returns true if the rules that the node had before its current stream may allow this
+    /// address. Returns false if they certainly do not.
     pub(crate) fn may_hold(&self, node: &str, address: IpAddr) -> bool {
         self.nodes
             .get(node)
@@ -134,8 +137,8 @@ impl StalePeers {
         self.entries.len()
     }
 
-    /// Forgets the nodes without a stream that either have no peer addresses, or no longer enforce
-    /// policies according to `filters`.
+    /// Forgets the nodes that need no more tracking. Such a node has no stream, and either its
+    /// rules allow no pod addresses, or `filters` says that it no longer enforces policies.
     pub(crate) fn retain_nodes(&mut self, filters: impl Fn(&str, Option<&ClusterName>) -> bool) {
         self.nodes.retain(|node, view| {
             view.stream.is_some() || view.has_peers() && filters(node, view.cluster.as_ref())
@@ -143,8 +146,8 @@ impl StalePeers {
         self.unplaced.retain(|node| self.nodes.contains_key(node));
     }
 
-    /// Drops the removed addresses that no node admits any more. Returns the remaining addresses if
-    /// that set may have changed since the last call.
+    /// Stops tracking the removed addresses that no node allows any more. Returns the remaining
+    /// addresses if they may have changed since the last call.
     pub(crate) fn review(&mut self) -> Option<HashSet<IpAddr>> {
         let with_peers = Vec::from_iter(self.nodes.iter().filter(|(_, view)| view.has_peers()));
         let with_older_sets = with_peers.iter().filter(|(_, view)| view.has_older_sets());
@@ -172,10 +175,12 @@ impl StalePeers {
         is_changed.then(|| self.entries.iter().map(|entry| entry.address).collect())
     }
 
-    /// Returns the addresses that a new pod has although a node still admits them for their
-    /// previous pod, as of the last review. A connected node first gets time to acknowledge the
-    /// removal. A pod that gets its own address back does not count, but a later pod of the same
-    /// name does, because its labels may differ.
+    /// Returns the addresses that have gone to a new pod, although a node still allows them as the
+    /// previous pod's. This is based on the last review.
+    ///
+    /// A connected node first gets some time to acknowledge the removal. A pod that gets its own
+    /// address back is not reported. A later pod with the same name is reported, because its labels
+    /// may differ.
     pub(crate) fn reuses<'a>(
         &self,
         holder_of: impl Fn(IpAddr) -> Option<&'a Binding>,

@@ -26,8 +26,8 @@ impl NetworkPolicies {
         Ok(troubles)
     }
 
-    /// Returns one problem for each node that still admits a reused address with the rights of its
-    /// previous pod. The message names the first such address.
+    /// Returns one problem for each node that still applies a previous pod's NetworkPolicy
+    /// permissions to an address that a new pod now has. The message names the first such address.
     fn node_troubles(&self) -> Vec<Trouble> {
         let reuses = lock(&self.0.reuses);
         let mut firsts = Vec::from_iter(reuses.iter());
@@ -153,8 +153,9 @@ impl Enforcement<'_> {
         }
     }
 
-    /// Returns false for a pod that is still waiting for the agent of a new node, or whose node has
-    /// left the cluster. Policies need not be enforced for such a pod.
+    /// Returns false if the pod is not really running, so that its policies need not be enforced.
+    /// That is the case if it still waits for the agent of a new node, or if its node has left the
+    /// cluster.
     fn is_running(&self, facts: &Facts, pod: &Pod) -> bool {
         if self
             .nodes

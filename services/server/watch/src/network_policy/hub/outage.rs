@@ -14,15 +14,16 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use tokio::time::Instant;
 
-/// If this many revoked addresses are waiting to be sent to a node, it is reading too slowly and
-/// must restart its stream.
+/// A node must restart its stream once this many revoked addresses are waiting to be sent to it,
+/// because it is reading too slowly.
 const UNSENT_MAX: usize = 10_000;
-/// The maximum number of nodes whose peer addresses are compared with the ledger at once. Each
-/// comparison looks up all of a node's peers, and blocks the other streams meanwhile.
+/// The maximum number of nodes whose rules are compared with the ledger in one go. Each comparison
+/// looks up every pod address in the node's rules, and blocks the other streams meanwhile.
 const CHECKS_AT_ONCE: usize = 32;
 
-/// The state of a stream that is still waiting for its first snapshot. Meanwhile its node keeps its
-/// old rules, and is only told which peer addresses have been released.
+/// The state of a stream that is still waiting for its first snapshot. Its node keeps its old rules
+/// meanwhile. The stream only tells the node which of the addresses that those rules allow (its
+/// "peers") have been released.
 pub(super) enum Revocations {
     /// The peer addresses that the node has in its rules. They have not been compared with the
     /// ledger yet.
@@ -51,24 +52,25 @@ impl Revocations {
 }
 
 impl Hub {
-    /// Returns true if some waiting stream's peer addresses still have to be compared with the
-    /// ledger by [`Self::check_held_peers`].
+    /// Returns true if [`Self::check_held_peers`] has work to do. That is the case if a node is
+    /// waiting for its first snapshot, and the addresses in its old rules have not been compared
+    /// with the ledger yet.
     pub(crate) fn has_unchecked(&self) -> bool {
         let mut waiting = self.waiting.keys().filter_map(|id| self.streams.get(id));
         !self.addresses.is_recovering()
             && waiting.any(|one| matches!(one.revocations, Some(Revocations::Unchecked(_))))
     }
 
-    /// Compares the peer addresses in the waiting nodes' rules with the ledger, and queues the
-    /// released ones for revocation. `ledger` must include every event group that the hub has
+    /// Finds released addresses in the old rules of nodes that are waiting for a snapshot, and
+    /// queues an update that removes them. `ledger` must include every event group that the hub has
     /// already processed.
     pub(crate) fn check_held_peers(&mut self, ledger: &Ledger) {
         let mut checks = 0;
         for (id, opened_at) in &self.waiting {
             if checks < CHECKS_AT_ONCE
-                // Wait until the hub has reached the revision at which the stream was opened.
-                // Otherwise it could later revoke an address for an old release, although the node
-                // already knows its next pod.
+                // Wait until the hub has caught up to the revision at which the stream was opened.
+                // Otherwise the hub could still process an old release of an address. It would then
+                // revoke the address, although the node's rules already allow it for a newer pod.
                 && self.addresses.revision() >= *opened_at
                 && let Some(stream) = self.streams.get_mut(id)
                 && let Some(Revocations::Unchecked(held)) = &stream.revocations
@@ -112,8 +114,9 @@ impl Hub {
         }
     }
 
-    /// Determines the peer sets of the nodes that have not connected to this leader, from the
-    /// policies of their pods. This needs the operator's data for their cluster.
+    /// Works out which peer sets (the sets of addresses that policies allow) a node must have, if
+    /// that node has not connected to this leader. They follow from the policies of the node's
+    /// pods, so this needs the operator's data for its cluster.
     pub(crate) fn infer_sets(&mut self, cluster_of: impl Fn(&str) -> Option<ClusterName>) {
         for node in Vec::from_iter(self.stale_peers.unheard().cloned()) {
             if let Some(cluster) = cluster_of(&node)
@@ -125,8 +128,8 @@ impl Hub {
         }
     }
 
-    /// Forgets the disconnected nodes that no longer enforce policies, and the peer sets that no
-    /// node uses any more.
+    /// Forgets each disconnected node that no longer enforces policies. Also forgets the sets of
+    /// allowed addresses that no node uses any more.
     pub fn prune(&mut self) {
         self.stale_peers.retain_nodes(|node, cluster| {
             let is_off = cluster.is_some_and(|name| self.switched_off.contains(name));

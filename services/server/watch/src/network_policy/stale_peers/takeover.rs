@@ -1,5 +1,5 @@
-//! The assumptions that a new leader makes about the peer addresses in the rules of nodes that have
-//! not connected to it yet.
+//! Lets a new leader estimate which addresses the nodes' rules allow, for the nodes that have not
+//! connected to it yet.
 
 use super::StalePeers;
 use berth_domain::Ledger;
@@ -13,9 +13,9 @@ use tokio::time::Instant;
 /// An upper bound on how long a session can stay open after its agent's last renewal. The real time
 /// is much shorter.
 const SILENCE_MS: u64 = 300_000;
-/// The maximum number of recently released addresses that a new leader treats as possibly still
-/// admitted. It limits the cost of a review. Addresses released earlier are assigned before these
-/// anyway.
+/// A new leader assumes that nodes may still allow recently released addresses. It tracks at most
+/// this many, to limit the cost of each review. Leaving out the older ones does little harm,
+/// because the allocator reuses those first anyway.
 const SUSPECTS_MAX: usize = 20_000;
 
 impl StalePeers {
@@ -23,8 +23,10 @@ impl StalePeers {
         self.serial > 0
     }
 
-    /// Initialises the state for a new leader. Every node with an agent and pods is assumed to
-    /// still admit all addresses that were released since it could last have received an update.
+    /// Initialises the state for a new leader, which does not know what the nodes' rules allow.
+    ///
+    /// It assumes the worst for every node that has an agent and pods. The node may have missed the
+    /// latest updates, and so may still allow every address that was released since.
     ///
     /// `first_serial` must be far from the serial numbers of other leaders, because a node repeats
     /// its last acknowledgement to the next leader.
@@ -45,8 +47,8 @@ impl StalePeers {
         }
     }
 
-    /// Returns the nodes that have no stream and whose cluster is unknown. Their peer sets still
-    /// have to be determined with [`Self::infer_sets`].
+    /// Returns the nodes that have no stream and whose cluster is unknown. The sets of addresses
+    /// that their rules allow must still be determined with [`Self::infer_sets`].
     pub(crate) fn unheard(&self) -> impl Iterator<Item = &String> {
         let is_absent = |node: &&String| {
             self.nodes
@@ -56,8 +58,8 @@ impl StalePeers {
         self.unplaced.iter().filter(is_absent)
     }
 
-    /// Records that, according to the operator's data, this node's pods use the peer sets `ids`.
-    /// From now on, only removals from those sets affect the node.
+    /// Records which peer sets (sets of allowed addresses) this node has, as inferred from the
+    /// policies of its pods. From now on, only removals from the sets `ids` affect the node.
     pub(crate) fn infer_sets(&mut self, node: &str, cluster: &ClusterName, ids: Vec<u64>) {
         self.set_cluster(node, cluster);
         let serial = self.serial;
@@ -65,9 +67,11 @@ impl StalePeers {
     }
 }
 
-/// Returns a revision that every node must have received, because it is older than any node's loss
-/// of contact. Allocations have both a revision and a time, so they are used to convert between the
-/// two.
+/// Returns a revision that every node must have received, because no node had lost contact with the
+/// servers by then.
+///
+/// This needs a conversion between times and revisions. Allocations record both, so they serve as
+/// the lookup table.
 fn surely_heard(ledger: &Ledger, first_expiry: Option<Revision>) -> u64 {
     let rows = || ledger.allocations_unordered();
     let alive_at_ms = first_expiry.map_or(ledger.ledger_time_ms(), |expiry| {
@@ -78,9 +82,11 @@ fn surely_heard(ledger: &Ledger, first_expiry: Option<Revision>) -> u64 {
     earlier.map(|row| row.generation.0).max().unwrap_or(0)
 }
 
-/// Returns the addresses that were released after `revision` and are now free or cooling, newest
-/// first. Warm and lent addresses are left out, because the previous leader avoided pre-allocating
-/// addresses that a node still admitted.
+/// Returns the addresses that were released after `revision` and are not in use again, newest
+/// first.
+///
+/// Addresses that a node has pre-allocated, or that are lent to an agent, are left out. The
+/// previous leader avoided picking those from the addresses that some node's rules still allowed.
 fn released_since(ledger: &Ledger, revision: u64) -> Vec<IpAddr> {
     let rows = ledger.vswitches().flat_map(|row| ledger.addresses(row.id));
     let released = rows.filter_map(|(address, state)| match state {

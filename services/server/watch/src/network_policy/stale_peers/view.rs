@@ -23,20 +23,22 @@ pub(super) struct View {
     older_sets: Option<OlderSets>,
     /// The serial number of the latest update that the node must acknowledge.
     sent: u64,
-    /// No update has changed the node's peer sets between `sent` and this serial number.
+    /// The serial number of the latest update sent to the node. Updates after `sent` and up to this
+    /// one did not change the node's peer sets.
     unchanged_until: u64,
     /// The node has applied all removals up to this serial number.
     applied: u64,
-    /// The time since which the node has owed an acknowledgement, or `None` if it owes none.
+    /// When we began to wait for an acknowledgement from the node, or `None` if none is
+    /// outstanding.
     owed_since: Option<Instant>,
     sent_revision: u64,
-    /// The node's rules contain no allocation newer than this ledger revision. It follows
-    /// `sent_revision` only while the node keeps acknowledging its updates.
+    /// The node's rules contain no allocation newer than this ledger revision. It advances with
+    /// `sent_revision`, but only as long as the node keeps acknowledging its updates.
     revision: u64,
 }
 
-/// The peer sets that a node had before its current stream began. This leader may not know how they
-/// were defined.
+/// The sets of allowed addresses that a node had before its current stream began. They may come
+/// from an earlier leader, so this leader may not know which policies they belong to.
 #[derive(Default)]
 struct OlderSets {
     /// The addresses in these sets in ascending order, or `None` if they are unknown.
@@ -66,15 +68,15 @@ impl View {
         });
     }
 
-    /// Assumes that the node may have any address allocated up to `revision` as a peer, unless it
-    /// has reported which ones it has.
+    /// Assumes that the node's rules may allow any address that was allocated up to `revision`.
+    /// This does not override a list of addresses that the node has reported.
     pub(crate) fn assume_any_peers(&mut self, revision: u64) {
         self.older_sets.get_or_insert_default();
         self.revision = self.revision.max(revision);
     }
 
-    /// Records that the policies of the node's pods use the peer sets `ids`. Has no effect unless
-    /// the node has older sets with unknown addresses.
+    /// Records that the policies of the node's pods use the peer sets `ids`. Only has an effect if
+    /// the node has rules from an earlier stream, and we don't know which addresses those allow.
     pub(crate) fn infer_sets(&mut self, ids: Vec<u64>, serial: u64) {
         match &mut self.older_sets {
             Some(OlderSets {
