@@ -10,8 +10,8 @@ use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The maximum number of the audit's gaps that are listed individually. When there are more, they
-/// usually have the same cause.
+/// The maximum number of places that are listed individually as not checked by the audit. When
+/// there are more, they usually have the same cause.
 const GAPS_NAMED_MAX: usize = 50;
 
 /// Returns one sentence for each node or other source that the audit currently cannot compare with

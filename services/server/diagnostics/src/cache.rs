@@ -6,11 +6,11 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 
-/// How long a reader that accepts an older result waits for a new one, before it gets the previous
-/// result. It must be less than the two seconds that a metrics scrape may take.
+/// A reader that accepts an older result waits this long for a new one, and then gets the previous
+/// result. This must be less than the two seconds that a metrics scrape may take.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// A result older than this is never returned. If the computation hangs, metrics scrapes then
-/// become stale instead of showing old data forever.
+/// A result older than this is never returned. If the computation hangs, metrics scrapes then stop
+/// getting data, instead of showing old data forever.
 const OUTDATED_AFTER: Duration = Duration::from_secs(120);
 
 pub(crate) struct Cache<T> {

@@ -12,8 +12,8 @@ use berthd_leader::wall_clock::now_wall_ms;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// How long a claim's unused address may take to be assigned to an ENI, before its absence is
-/// reported.
+/// The address of an unused claim should be kept on an ENI. If it is still on none after this time,
+/// that is reported.
 const PARKING_MS: u64 = 30_000;
 
 /// Returns the problems with claims whose pod exists. These are published as events on that pod.
@@ -41,8 +41,8 @@ pub(crate) fn without_pod(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item 
         .chain(exposed(ledger))
 }
 
-/// Reports the unused claims whose address should be on an ENI by now but is not, so that the cloud
-/// could give it to something else. Claims that have already lost their address are reported
+/// Reports the unused claims whose address should be on an ENI by now, but is not. The cloud could
+/// give such an address to something else. Claims that have already lost their address are reported
 /// separately.
 fn exposed(ledger: &Ledger) -> Vec<Finding> {
     // Add the wall time since the last raft entry, because ledger time only advances with each

@@ -8,17 +8,20 @@ use berthd_facts::declared::{CLAIM, Declared, TEMPLATE};
 use berthd_facts::{Facts, NamedPod};
 use std::cell::LazyCell;
 
-/// How long an object must stay refused before that is reported. Whatever it depends on often
-/// arrives moments later from the same `kubectl apply`.
+/// A custom resource that Berth refuses is only reported after this time. It may depend on another
+/// object, which often arrives moments later from the same `kubectl apply`.
 const REFUSED_FOR_MS: u64 = 10_000;
-/// How long an object may stay unapplied for another reason, such as a pending deletion, before
-/// that is reported. A deleted object's pods have 30 s to terminate by default.
+/// A custom resource that is not applied for another reason, such as a pending deletion, is only
+/// reported after this time. A deletion waits for the object's pods, which have 30 s to terminate
+/// by default.
 const UNSETTLED_FOR_MS: u64 = 60_000;
 /// The maximum number of pods that one message names.
 const PODS_NAMED_MAX: usize = 3;
 
-/// Reports the custom resources that remain unapplied, and the pods whose resource was removed by a
-/// deletion that was still in progress when they were installed.
+/// Reports the custom resources that Berth has not applied.
+///
+/// Also reports pods that have lost their custom resource. That happens if a workload is installed
+/// again while the deletion of its old resource is still in progress.
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let pods = LazyCell::new(|| facts.pods().unwrap_or_default());
     let mut found = Vec::new();
@@ -28,8 +31,8 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
                 DeclaredState::Refused => REFUSED_FOR_MS,
                 _ => UNSETTLED_FOR_MS,
             };
-            // Report the object only if the operator has reported since its grace period ended. An
-            // older report does not show that the problem has lasted.
+            // Report the object only if the operator has sent an update since the object's grace
+            // period ended. Older data does not show that the problem has lasted that long.
             if !object.is_gone && !facts.is_heard_since(&cluster, object.since_ms + grace_ms) {
                 continue;
             }

@@ -1,13 +1,15 @@
-//! Replaces the findings that an absent node would cause with a single note, if that node was
-//! drained or deleted on purpose.
+//! Hides the findings that are only caused by a node being absent, if that node was drained or
+//! deleted on purpose. A single note about the node replaces them.
 
 use crate::finding::Finding;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berthd_facts::{Departure, Facts};
 
-/// Returns the finding as it should be shown. If it is caused by a node that was removed on
-/// purpose, returns either one note about that node or `None`.
+/// Returns the finding as it should be shown. Most findings are returned unchanged.
+///
+/// If the node was drained or deleted on purpose, the finding about its silent agent becomes a
+/// note. Other findings caused by its absence give `None`.
 pub(crate) fn excuse(ledger: &Ledger, facts: &Facts, finding: Finding) -> Option<Finding> {
     let node = &finding.subject.name;
     let is_of_absence = finding.subject.kind == "Node"

@@ -111,8 +111,8 @@ fn not_served(ledger: &Ledger, facts: &Facts, name: &ClaimName, egress: &Egress)
     found
 }
 
-/// Returns true if the pod name in `asked` is also the name of an egress claim's IPClaim object in
-/// the same namespace.
+/// Returns true if the name that the user gave as a pod's name is also the name of an egress
+/// claim's IPClaim object in that namespace.
 pub fn names_a_claim(ledger: &Ledger, asked: &ClaimName) -> bool {
     asked.pod().is_some_and(|object| {
         let name = ClaimName {

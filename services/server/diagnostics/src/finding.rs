@@ -19,13 +19,13 @@ const DETAIL_BYTES_MAX: usize = 512;
 pub struct Finding {
     pub reason: Reason,
     pub subject: Subject,
-    /// Distinguishes several findings with the same reason and subject, such as by an address. See
-    /// [`Finding::about`].
+    /// Tells apart several findings with the same reason and subject. For example, it may be an
+    /// address. See [`Finding::about`].
     pub detail: Option<String>,
     /// Describes the cause, and what to do about it in this case.
     pub message: String,
-    /// The pod's workload, such as "StatefulSet/db", if it should get the Kubernetes event too.
-    /// That helps because its pods may be short-lived.
+    /// The pod's workload, such as "StatefulSet/db", if the workload should get the Kubernetes
+    /// event too. An event on the workload stays visible even if its pods are short-lived.
     pub workload: Option<String>,
     /// True if the message was written by a node's agent.
     pub is_from_agent: bool,

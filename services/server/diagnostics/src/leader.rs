@@ -1,5 +1,5 @@
-//! Computes the findings that only the leader has the data for. That scans all pods, so in a large
-//! cluster periodic readers share a cached result.
+//! Computes the findings for which only the leader has the data. The computation scans all pods, so
+//! in a large cluster the result is cached and shared by readers that poll.
 
 use crate::cache::Cache;
 use crate::finding::{Finding, with_acknowledgements};
@@ -16,8 +16,8 @@ use std::time::Duration;
 /// Results are only cached if the cluster has at least this many pods and claims. A smaller cluster
 /// is cheap to check, so every reader gets fresh findings.
 const SHARED_FROM_ROWS: usize = 5_000;
-/// How much the allowed age of a cached result grows for each pod or claim. It grows with the cost
-/// of the computation, which keeps that at a few percent of one core.
+/// The allowed age of a cached result is this time multiplied by the number of pods and claims. The
+/// computation's cost grows in the same way, so it stays at a few percent of one core.
 const AGE_PER_ROW: Duration = Duration::from_micros(200);
 /// The longest time for which a cached result is reused, however large the cluster is.
 const AGE_MAX: Duration = Duration::from_secs(30);
@@ -86,8 +86,8 @@ impl LeaderFindings {
 
     async fn compute(self) -> Result<Found, Failure> {
         let backend = &self.backend;
-        // Check for missing reports first, so that the findings computed afterwards are complete if
-        // none was missing.
+        // Check first whether any reports from agents or the operator are still missing. If none
+        // is, the findings that we compute afterwards are sure to be complete.
         let asked = backend.clone();
         let reports_pending = backend
             .reads

@@ -49,8 +49,10 @@ pub fn report(mut all: Vec<Finding>) -> v1::ListWarningsResponse {
     report
 }
 
-/// Returns the findings to publish as Kubernetes events. An agent's problems with the same reason
-/// are merged into one event, and a pod's workload may get an event of its own.
+/// Returns the findings to publish as Kubernetes events.
+///
+/// If an agent reports several problems with the same reason, they are merged into one event. A
+/// finding about a pod may produce a second event, on the pod's workload.
 pub fn events(all: &[Finding]) -> Vec<Finding> {
     let mut problems = HashMap::<_, usize>::new();
     for one in all.iter().filter(|one| one.is_from_agent) {
@@ -99,8 +101,10 @@ fn of_workload(of_pod: &Finding) -> Option<Finding> {
     })
 }
 
-/// Limits the number and the total size of the findings, keeping their order. Each reason gets an
-/// equal share, so that a problem on every node, such as a blocked port, cannot hide a waiting pod.
+/// Limits the number and the total size of the findings, keeping their order.
+///
+/// Each reason gets an equal share of the limit. This way, a problem that every node has, such as a
+/// blocked port, cannot crowd out the finding for a waiting pod.
 fn limited(all: Vec<Finding>, count_max: usize) -> Vec<Finding> {
     let mut counts = HashMap::<Reason, usize>::new();
     let mut ranked = Vec::new();

@@ -36,8 +36,8 @@ pub struct Mismatch {
 // === impl Mismatch ===
 
 impl Mismatch {
-    /// Returns true if this mismatch makes `berthctl check` fail. Other mismatches are only
-    /// warnings, because a cluster may have them from before an upgrade.
+    /// Returns true if this mismatch makes `berthctl check` fail. The other kinds are only
+    /// warnings, because a cluster may already have had them before Berth was upgraded.
     pub fn fails_check(&self) -> bool {
         self.reason.severity("Pod") == Severity::Error
     }
@@ -132,8 +132,9 @@ pub fn first_request(backend: &Backend, ledger: &Ledger, pod: &Pod) -> AddressRe
     Running { row, rows: &rows }.request(ledger, pod, peer_annotations)
 }
 
-/// Returns the pods that request something specific, and so could differ from their request. These
-/// have an annotation, an unused claim, a claim template or a PodNetworking rule.
+/// Returns the pods that ask for something specific, because only those can differ from their
+/// request. Such a pod has an annotation or an unused claim, or is selected by a claim template or
+/// a PodNetworking rule.
 fn asking(ledger: &Ledger, facts: &Facts) -> Vec<NamedPod> {
     let has_selectors = ledger.pod_networkings().len() + ledger.claim_templates().len() > 0;
     let unused = ledger

@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// How often a node is told the age of its Service data if nothing else is sent. A node that misses
-/// two of these updates hands its Services over to kube-proxy.
+/// How often a node is told how old its Service data is, if nothing else is sent. A node that
+/// misses two of these updates hands its Services over to kube-proxy.
 const AGE_EVERY: Duration = Duration::from_secs(1);
-/// How much the pause after an update grows for each watcher, because a change costs one update per
-/// watcher. Changes made during the pause are sent together.
+/// The pause after an update is this time multiplied by the number of watchers, because a change
+/// costs one update per watcher. Changes made during the pause are sent together.
 const PAUSE_PER_WATCHER: Duration = Duration::from_micros(100);
 /// The longest pause after an update, however many nodes are watching.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
@@ -36,11 +36,12 @@ pub struct Watcher {
 
 struct Reader {
     logs: ServiceLogs,
-    /// This node's positions in the cluster's shared log of Services, and in its own log of pods
-    /// that opt out. `None` if it needs a snapshot.
+    /// How far this node has read two change logs: the cluster's log of Services, and the node's
+    /// own log of pods that opt out of Berth's Service handling. `None` if the node needs a
+    /// snapshot.
     positions: Option<(u64, u64)>,
     is_synced: bool,
-    /// Whether an operator was connected, as last reported to the node.
+    /// True if an operator was connected when the node was last updated.
     has_source: bool,
     pause_until: Instant,
     /// True if the pods scheduled on the node may have changed, so that they must be read again.
@@ -83,8 +84,8 @@ impl Watcher {
         let Some(reader) = &mut self.reader else {
             return vec![encode(&ServiceUpdate::default())];
         };
-        // Send any changes that are waiting for the end of a pause too, because the age in this
-        // update claims that the node has them.
+        // Also send any changes that are being held back by a pause. This update tells the node how
+        // old its data is, and that age assumes that the node has those changes.
         reader.is_synced = false;
         reader.pull(self.services.0.facts(), &self.node)
     }
@@ -126,8 +127,10 @@ impl Reader {
         }
     }
 
-    /// Waits until there may be something to send, or returns `None` if the logs have been closed.
-    /// A pod's opt-out ends the pause early, because that pod is about to start.
+    /// Waits until there may be something to send. Returns `None` if the logs have been closed.
+    ///
+    /// Normally waits for the pause after the last update to end. If a pod opts out of Berth's
+    /// Service handling, returns at once, because that pod is about to start.
     async fn changed(&mut self) -> Option<()> {
         if !self.is_synced {
             return Some(());
@@ -157,8 +160,8 @@ impl Reader {
 
     /// Returns the messages that the node still needs, or an empty list if it is up to date.
     fn pull(&mut self, facts: &Facts, node: &NodeName) -> Vec<Bytes> {
-        // Read the age and the pods before the logs, so that the node gets all the changes and
-        // opt-outs that these two values imply.
+        // Read the data's age and the node's pods before reading the logs. The logs are then at
+        // least as recent, so the node is not told about a state whose changes it has not received.
         let age_ms = facts.live_age_ms(&self.logs.cluster);
         self.is_synced &= self.has_source == age_ms.is_some();
         self.has_source = age_ms.is_some();

@@ -1,5 +1,6 @@
-//! Finds pods whose bandwidth annotations have no effect. This uses what the agent sees in the
-//! kernel rather than the CNI configuration, because a pod may be older than that configuration.
+//! Finds pods whose bandwidth annotations have no effect. This relies on what the agent sees in the
+//! kernel. The CNI configuration would not be reliable, because it may have changed since the pod
+//! started.
 
 use super::Mismatch;
 use berth_conventions::annotations::{BANDWIDTH, TERWAY_BANDWIDTH};

@@ -1,5 +1,5 @@
-//! Finds networks that keep working although their pods or vSwitch disagree with their CNI
-//! configuration. Each network's warnings are reported once, on one of its pods.
+//! Finds networks whose pods or vSwitch do not match their CNI configuration, although the network
+//! keeps working. Each network's warnings are reported once, on one of its pods.
 
 use super::Mismatch;
 use berth_conventions::reason::Reason;
@@ -67,8 +67,8 @@ fn networks<'a>(
                 .iter()
                 .any(|one| one.subnet.contains(*at))
         };
-        // Skip a pod that got its address under a different configuration: another network of the
-        // same name, or this one before its subnet changed.
+        // Skip a pod that got its address under a different configuration. That may be another
+        // network with the same name, or this network before its subnet changed.
         if row.provenance() == Provenance::Defined
             && !definition.subnets.is_empty()
             && !row.addresses.iter().any(own)
@@ -112,9 +112,10 @@ fn disagreements(ledger: &Ledger, pods: &Pods<'_>) -> Vec<String> {
     found
 }
 
-/// Describes a conflict between the network's CNI configuration and its vSwitch, if there is one. A
-/// smaller subnet is harmless, and so is a different gateway that the vSwitch never assigns to a
-/// pod.
+/// Describes a conflict between the network's CNI configuration and its vSwitch, if there is one.
+///
+/// Two differences are harmless: a configured subnet that is smaller than the vSwitch, and a
+/// different gateway if the vSwitch never assigns that address.
 fn vswitch_disagreement(pods: &Pods<'_>, row: &VSwitch) -> Option<String> {
     let definition = pods.definition;
     if pods.is_legacy {

@@ -47,8 +47,10 @@ fn difference(source: &Source, wanted: &str, actual: &str, remedy: &str) -> Diff
 }
 
 impl Comparison<'_> {
-    /// Returns the ways in which the interface differs from its request. A wrong claim causes a
-    /// wrong address, which in turn causes a wrong vSwitch, so only the first of those is reported.
+    /// Returns the ways in which the interface differs from what its pod requests.
+    ///
+    /// A wrong claim leads to a wrong address, which leads to a wrong vSwitch. So of these
+    /// differences, only the first is reported.
     pub fn differences(&self) -> Vec<Difference> {
         let place = self
             .claim()
@@ -77,8 +79,8 @@ impl Comparison<'_> {
         let refusals = [
             asked.shared.checked().err(),
             // Check the policy and the addresses fully only if the operator has reported the pod.
-            // The data from the container runtime lacks the pod's owner, and has long values
-            // truncated.
+            // Otherwise we only have the container runtime's data, which lacks the pod's owner and
+            // truncates long values.
             asked
                 .policy
                 .checked()
@@ -107,9 +109,9 @@ impl Comparison<'_> {
         }
         let annotated = self.request.asked.addresses.get();
         let is_dynamic = row.claim.is_none();
-        // Only count this as an error if Berth should have assigned the static address. That is not
-        // the case if the claim was declared after the pod started, or if its template allows
-        // overflow to dynamic addresses.
+        // A missing static address is only an error if Berth should have assigned it. It is no
+        // error if the claim was declared after the pod started, or if the claim template lets
+        // extra pods have dynamic addresses.
         let mut is_error = is_dynamic && annotated.is_none();
         let remedy = match (wanted, existing) {
             (Wanted::Slot(template), _) => {
@@ -165,8 +167,9 @@ impl Comparison<'_> {
                     self.create(&own.identity.to_string())
                 );
                 match source {
-                    // For a rule, suggest a restart first, because a manually created claim would
-                    // no longer follow changes to the rule.
+                    // If a PodNetworking rule asks for the static address, suggest restarting the
+                    // pod first. A claim created by hand would not follow later changes to the
+                    // rule.
                     Source::Rule(_) => format!("{}, or {keep}", self.restart()),
                     _ => keep,
                 }
@@ -185,8 +188,8 @@ impl Comparison<'_> {
         Some((reason, text))
     }
 
-    /// Reports a pod that requests a shared claim or a template's slot, but does not get it because
-    /// its own claim takes precedence.
+    /// Reports a pod that asks for an address from a shared claim or a claim template, but does not
+    /// get it. The pod already has a claim of its own, which takes precedence.
     fn overridden(&self) -> Option<Difference> {
         let own = self.held().filter(|claim| claim.name.pod().is_some())?;
         let asked = &self.request.asked;
@@ -228,9 +231,9 @@ impl Comparison<'_> {
             return None;
         };
         let Running { row, rows } = self.running;
-        // A request that names no interface only applies to the pod's first one, and is also
-        // satisfied if any other interface is in the vSwitch. The other networks may name their own
-        // vSwitches.
+        // A vSwitch request that names no interface applies only to the pod's first interface. It
+        // also counts as met if any other interface is in that vSwitch. The pod's other networks
+        // may name their own vSwitches.
         let is_exact = matches!(source, Source::Annotation(said) if said.is_exact);
         let is_anothers =
             !self.running.is_first() || rows.iter().any(|other| wanted.contains(&other.vswitch));
@@ -267,8 +270,9 @@ impl Comparison<'_> {
         let eni = self.ledger.eni_named(row.node, row.eni.as_ref()?)?;
         let (wanted, source) = match &self.request.groups {
             Part::Set(wanted, source) => (wanted.as_slice(), source.clone()),
-            // A rule without security groups implies those of the pool. Only check ENIs with their
-            // own groups, because the others follow the pool automatically.
+            // If a rule names no security groups, its pods should have those of the pool. Only
+            // check ENIs that have their own groups, because all other ENIs get the pool's groups
+            // automatically.
             Part::Open if !eni.follows_pool() => {
                 let node = self.ledger.node(row.node)?;
                 let pool = self.ledger.node_pool(node.pool?)?;
@@ -291,8 +295,8 @@ impl Comparison<'_> {
     }
 
     fn policy(&self) -> Option<Difference> {
-        // Prefer the policy from the pod's annotation, so that its author learns when a template
-        // overrides it.
+        // Compare with the policy in the pod's annotation if there is one, even if a claim template
+        // overrides it. The annotation's author then learns that it has no effect.
         let asked = &self.request.asked.policy;
         let policy = asked.annotation().map_or(&self.request.policy, |_| asked);
         let Part::Set(wanted, source) = policy else {
@@ -355,8 +359,8 @@ impl Comparison<'_> {
         difference(source, wanted, &actual, remedy)
     }
 
-    /// Returns true if the request comes from a claim template, but the pod has none of its slots.
-    /// The template's settings then do not apply to the pod.
+    /// Returns true if the request comes from a claim template, but the pod got none of the
+    /// template's static addresses. The template's settings then do not apply to the pod.
     fn has_overflowed(&self, source: &Source) -> bool {
         let own = self.held().and_then(|claim| claim.name.template());
         matches!(source, Source::Template(template) if own.as_ref() != Some(&template.name))
@@ -389,9 +393,10 @@ impl Comparison<'_> {
         )
     }
 
-    /// Returns the advice for changing the pod's claim with `berthctl claim`. A claim can only
-    /// change while no pod uses it, and a controller would replace a deleted pod at once, so the
-    /// workload must be scaled down.
+    /// Returns the advice for changing the pod's claim with `berthctl claim`.
+    ///
+    /// The advice is usually to scale the workload down first. A claim can only change while no pod
+    /// uses it, and a controller would replace a deleted pod at once.
     fn change_claim(&self, arguments: &str) -> String {
         if self.request.claim_gives_way(self.ledger, self.facts) {
             return self.restart();

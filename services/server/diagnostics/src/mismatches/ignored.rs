@@ -12,9 +12,11 @@ use std::sync::Arc;
 /// runtime sets up all interfaces of a sandbox within its timeout of two minutes.
 const ASKED_WITHIN_MS: u64 = 120_000;
 
-/// Reports an interface that was allocated in advance because an annotation lists it, but for which
-/// no ADD has arrived. A runtime sets up `eth0` first, so an `eth0` that was allocated in advance
-/// is reported immediately.
+/// Reports an interface whose address was allocated in advance because an annotation lists it, but
+/// for which no ADD has arrived.
+///
+/// Most interfaces get some time for their ADD. `eth0` gets none, because a runtime always sets it
+/// up first.
 pub(super) fn never_asked_for(ledger: &Ledger, row: &Allocation) -> Option<String> {
     let is_late = ledger.ledger_time_ms() > row.bound_at_ms + ASKED_WITHIN_MS;
     let is_unused = row.parameters == BOUND_AHEAD && (is_late || row.key.is_of_cluster_network());
