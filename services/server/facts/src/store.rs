@@ -1,6 +1,8 @@
 //! Stores the state that is reported for each Kubernetes cluster, called its "facts". A reporter
-//! (usually the operator) sends a full list of objects and then incremental changes. The reporter's
-//! epoch and a version number order the reports.
+//! (usually the operator) sends a full list of objects, and then incremental changes.
+//!
+//! Two numbers put the reports in order. The epoch tells a newer reporter from an older one, and
+//! the version orders the reports of one reporter.
 
 mod addresses;
 pub mod age;
@@ -47,12 +49,14 @@ use tokio::sync::watch;
 
 /// The default age after which the reported Kubernetes state is too stale to base decisions on.
 pub const STALE_AFTER_MS: u64 = 120_000;
-/// The maximum age of the last report for the Kubernetes state to count as fresh. The operator
-/// reports at least every ten seconds, so after a longer pause we cannot assume that nothing has
+/// The Kubernetes state counts as fresh if the last report is at most this old. The operator
+/// reports at least every ten seconds. After a longer pause, we cannot assume that nothing has
 /// changed.
 const FRESH_MS: u64 = 30_000;
-/// The lowest epoch that contains a fencing token, as an operator's epoch does. Other reporters use
-/// milliseconds since 1970 or small numbers as their epoch, which are always lower.
+/// Epochs from this value up belong to operators. An epoch is the number that tells a newer
+/// reporter of Kubernetes state from an older one. An operator's epoch contains the fencing token
+/// of its Lease. Other reporters use milliseconds since 1970 or small numbers, which are always
+/// lower.
 pub const FENCED: u64 = 1 << 42;
 
 /// The state of one pod, as reported from Kubernetes.
@@ -81,7 +85,8 @@ pub struct PodFact {
     /// The reason why the pod could bypass a packet filter inside its network namespace. Empty if
     /// it cannot.
     pub unconfined: String,
-    /// Maps each interface to the IPAMClaim that the pod references for it.
+    /// Maps each of the pod's interfaces to the name of the IPAMClaim object that the pod wants to
+    /// use for it.
     pub ipam_claims: BTreeMap<String, String>,
     /// The names and quantities of Berth's extended resources that the pod requests.
     pub requests: Vec<(String, u32)>,
@@ -137,9 +142,9 @@ pub enum Kubelet {
     },
     /// The Node was deleted, or an administrator has marked it as out of service.
     ///
-    /// A node that is merely absent from the reported list counts as deleted only if the list
-    /// contains other nodes registered with Berth. Otherwise the list may cover a different set of
-    /// nodes or none at all, so the absence proves nothing.
+    /// If a node is simply missing from the reported list, that does not always mean that it was
+    /// deleted. The list might cover a different set of nodes, or none at all. So the node only
+    /// counts as deleted if the list contains other nodes that are registered with Berth.
     Gone,
 }
 
@@ -189,8 +194,9 @@ struct Cluster {
     /// The number of the only stream that may currently report for this cluster.
     session: u64,
     epoch: u64,
-    /// The highest epoch with a fencing token that has opened a stream. It can decrease if that
-    /// reporter stopped responding and another one took over.
+    /// The highest epoch with which an operator has opened a stream. An operator's epoch contains
+    /// the fencing token of its Lease. The value can decrease if that operator stopped responding
+    /// and one with a lower epoch took over.
     fenced: u64,
     /// The last complete list of the cluster's objects, which answers all queries. `None` until the
     /// first list is complete.
@@ -256,9 +262,11 @@ impl Facts {
 
     /// Opens a stream of reports for a Kubernetes cluster. Fails unless this server is the leader.
     ///
-    /// A stream with a newer epoch replaces the cluster's current stream, and one with an older
-    /// epoch is refused. A reporter without a fencing token, which a user starts manually, may also
-    /// replace a stream that has ended or stopped reporting.
+    /// Each cluster has only one stream at a time. A stream with a higher epoch replaces the
+    /// current one, and a stream with a lower epoch is refused.
+    ///
+    /// There is an exception for a reporter that a user starts manually, whose epoch is always
+    /// lower than an operator's. It may replace a stream that has ended or stopped reporting.
     pub fn begin(&self, begin: &v1::FactsBegin) -> Result<Session, Failure> {
         let cluster = ClusterName::new(&begin.cluster)
             .map_err(|error| invalid("begin.cluster", error.to_string()))?;
@@ -327,8 +335,9 @@ impl Facts {
         };
         let fact = list.pods.get(&(pod.namespace.clone(), pod.name.clone()));
         let uid = pod.uid.as_str();
-        // Prefer the pod's current state over the set of finished pods. A restore of etcd can bring
-        // a finished pod back, and its kubelet then starts it again.
+        // Check the pod's current state first, and the set of finished pods only if the pod is not
+        // listed. A restore of etcd can bring a finished pod back, and its kubelet then starts it
+        // again.
         match fact.filter(|fact| fact.uid == uid) {
             Some(fact) => fact.no_address,
             None => list.ended_pods.contains(uid),
@@ -336,8 +345,8 @@ impl Facts {
     }
 
     /// Returns the last reported state of the pod with exactly this UID, even if that state is
-    /// stale. Stale data is still useful, because the pod's annotations were set before its sandbox
-    /// was created.
+    /// stale. Stale data is still useful for reading the pod's annotations, because they were set
+    /// before its sandbox was created.
     pub fn last_of(&self, cluster: &ClusterName, pod: &PodIdentity) -> Option<Arc<PodFact>> {
         let state = self.state();
         let list = state.clusters.get(cluster)?.current.as_ref()?;
@@ -346,9 +355,11 @@ impl Facts {
         is_it.then(|| Arc::clone(fact))
     }
 
-    /// Returns true if a pod that is missing from the list can be assumed not to exist, for an ADD
-    /// that arrived at `since_ms`. An operator must have reported since that time, because its
-    /// stream stays open for a while after its machine has died.
+    /// Returns true if the list of pods is up to date for an ADD that arrived at `since_ms`. A pod
+    /// that is missing from the list can then be assumed not to exist.
+    ///
+    /// If an operator sends the list, it must have reported since that time. An open stream is not
+    /// enough, because a stream stays open for a while after the operator's machine has died.
     pub fn is_complete(&self, cluster: &ClusterName, since_ms: u64) -> bool {
         let state = self.state();
         let known = state.clusters.get(cluster);
@@ -367,9 +378,11 @@ impl Facts {
         list.is_some_and(|list| list.heard_at_ms >= since_ms)
     }
 
-    /// Returns the version of the last report for `cluster`, even if it is stale. The epoch is 0 if
-    /// this leader has no complete list yet, for example because only a previous leader received
-    /// reports. Returns `None` if the cluster has no reporter.
+    /// Returns the version of the last report for `cluster`, even if that report is stale. Returns
+    /// `None` if the cluster has no reporter.
+    ///
+    /// If this leader has no complete list yet, the returned epoch is 0. That happens, for example,
+    /// if only the previous leader has received reports.
     pub fn last_version(&self, cluster: &ClusterName) -> Option<FactsVersion> {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
@@ -396,14 +409,15 @@ impl Facts {
         names
     }
 
-    /// Looks up the pod that a claim belongs to. Returns `None` if the claim is not tied to one pod
-    /// name, but can be used by different pods in turn.
+    /// Looks up the pod that a claim (a static address reservation) belongs to. Returns `None` if
+    /// the claim is not tied to one pod name, because different pods can use it in turn.
     pub fn of_claim(&self, name: &ClaimName) -> Option<Lookup> {
         Some(self.pod(&name.cluster, &name.namespace, name.pod()?))
     }
 
-    /// Returns a namespace's labels, including the label with its name, and whether the namespace
-    /// was reported. The labels are empty if the cluster's state is unavailable.
+    /// Returns a namespace's labels, and whether the namespace was in the reported list. The labels
+    /// include the one that holds the namespace's name. They are empty if the cluster's state is
+    /// unavailable.
     pub fn namespace(&self, cluster: &ClusterName, namespace: &Namespace) -> (Labels, bool) {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
@@ -428,8 +442,9 @@ impl Facts {
     }
 
     /// Returns evidence that a node's pods are gone, if the current Kubernetes state contains any.
-    /// `is_ours` must return true for nodes that are registered with Berth. See [`Kubelet::Gone`]
-    /// for why this is needed.
+    ///
+    /// `is_ours` must return true for the names of nodes that are registered with Berth.
+    /// [`Kubelet::Gone`] explains how it is used.
     pub fn node(
         &self,
         cluster: &ClusterName,
@@ -521,9 +536,10 @@ impl Facts {
         seen
     }
 
-    /// Resets the store when this server becomes the leader. The `expected` clusters had a reporter
-    /// under the previous leader, so the store waits for them to reconnect (two minutes by
-    /// default).
+    /// Resets the store when this server becomes the leader.
+    ///
+    /// `expected` lists the clusters that had a reporter under the previous leader. The store waits
+    /// for those reporters to reconnect, for two minutes by default.
     pub fn lead(&self, expected: impl IntoIterator<Item = ClusterName>) {
         let now_ms = self.inner.clock.now_ms();
         let mut state = self.state();
@@ -695,9 +711,10 @@ impl Cluster {
         let silent_ms = last.map_or(0, |list| now_ms.saturating_sub(list.heard_at_ms));
         let is_over = self.ended || silent_ms > self.stale_after_ms;
         let newest = match epoch >= FENCED {
-            // Accept any token once the previous operator has stopped reporting, because a restore
-            // of etcd can roll the token back. A deposed operator exits before its Lease expires,
-            // so an operator that still connects must hold the Lease.
+            // If the previous operator has stopped reporting, accept any epoch. An epoch contains
+            // the Lease's fencing token, and a restore of etcd can lower that token. Accepting it
+            // is safe, because a deposed operator exits before its Lease expires. An operator that
+            // still connects must therefore hold the Lease.
             true if silent_ms > self.stale_after_ms => 0,
             true => self.fenced,
             false if is_over => 0,
@@ -717,8 +734,8 @@ impl Cluster {
     }
 
     /// Returns the cluster's list of objects if it is complete and not stale. Returns `Ok(None)` if
-    /// the cluster has no reporter, and otherwise an error that explains why the list is
-    /// unavailable.
+    /// the cluster has no reporter. If it has one but the list cannot be used, returns an error
+    /// that explains why.
     fn usable(&self, now_ms: u64) -> Result<Option<&List>, String> {
         if let Some(list) = &self.current {
             let age_ms = now_ms.saturating_sub(list.heard_at_ms);

@@ -1,7 +1,8 @@
 //! Compares the reports about one address with the ledger.
 //!
-//! Reports always lag behind the ledger. So a mismatch that might be caused by this delay only
-//! counts once the node or Kubernetes has reported it again.
+//! Reports always lag behind the ledger, so a mismatch may only mean that a report is out of date.
+//! In that case, it counts only once a later report from the node or from Kubernetes still shows
+//! it.
 
 mod ranks;
 
@@ -15,7 +16,7 @@ use berth_domain::row::{AddressState, Allocation};
 use std::net::IpAddr;
 
 /// The longest time by which a node's report can lag behind the ledger. An interface exists for at
-/// most two seconds after its DEL, and a node's scan is up to 2.5 s old.
+/// most two seconds after its DEL. The scan that a node reports can itself be up to 2.5 s old.
 const NODE_LAG_MS: u64 = 5_000;
 /// The longest time by which a pod's status is expected to lag behind the ledger. The kubelet
 /// updates the status within seconds after the pod's sandbox ends.
@@ -27,8 +28,8 @@ const REPORTED_AFTER_MS: u64 = 17_000;
 /// The result of comparing the reports about one address with the ledger.
 #[derive(Default)]
 pub(super) struct Judged {
-    /// The reports of uses that the ledger has no record of. Pod statuses come first, because they
-    /// name a pod, followed by node scans and then by annotations.
+    /// The reports that show the address in use, although the ledger has no record of that use. Pod
+    /// statuses come first, because they name a pod. Node scans come next, and annotations last.
     pub users: Vec<Source>,
     pub findings: Vec<Finding>,
     /// True if a mismatch is too recent to decide on, so the address must be compared again in the
@@ -62,9 +63,10 @@ pub(super) fn address(
         return Judged::default();
     }
     if ledger.is_recovering() {
-        // During a recovery, the ledger lacks pods that their nodes have not reported yet. So only
-        // count uses that the agent has no record of assigning, since those are certainly not
-        // Berth's.
+        // During a disaster recovery, the ledger lacks some pods, because their nodes have not
+        // reported them yet. A use that is missing from the ledger may therefore be legitimate.
+        // Count a use only if the node's agent has no record of it either, because Berth then
+        // certainly did not assign it.
         let mut sources = uses.iter().map(|one| &one.source);
         let user = sources
             .find(|one| matches!(one.kind(), Some(Kind::Foreign | Kind::Host)))
@@ -110,9 +112,10 @@ impl Case<'_> {
         }
     }
 
-    /// Returns true if the ledger has assigned the address to `pod`. Pods are compared by name
-    /// rather than UID, because the UID of a kubelet static pod comes from an annotation that a pod
-    /// can forge.
+    /// Returns true if the ledger has assigned the address to `pod`.
+    ///
+    /// Pods are compared by name, not by UID. For a static pod of the kubelet, the UID is taken
+    /// from an annotation, and any pod could forge that annotation.
     fn is_holder(&self, pod: &Pod) -> bool {
         self.holder
             .is_some_and(|row| match row.pod.name.as_str().is_empty() {
@@ -134,8 +137,8 @@ impl Case<'_> {
                 self.holder.is_some_and(|row| self.is_node(row.node, node)) || self.is_standby(node)
             }
             Kind::Foreign | Kind::Released => {
-                // Agents that share a kernel see each other's pods. If another agent has a record
-                // of this sandbox, rely on that agent's report instead.
+                // Agents that run on the same kernel see each other's pods. So if this agent does
+                // not know the sandbox but another agent does, rely on the other agent's report.
                 let is_known =
                     |other: &Sighting| other.sandbox == seen.sandbox && other.kind != Kind::Foreign;
                 let mut others = all.iter().filter_map(|one| one.source.sighting());
@@ -145,9 +148,10 @@ impl Case<'_> {
         }
     }
 
-    /// Returns true if the ledger's allocation explains an address that was found on the node
-    /// itself. This is the case if the allocation is for an attachment without a pod, or if this
-    /// node runs as a pod of another node in the same kernel.
+    /// Called for an address that was found on the node itself, not in a sandbox. Returns true if
+    /// the ledger's allocation explains that. There are two such cases:
+    /// - The allocation is for an attachment that has no pod.
+    /// - This node itself runs as a pod on another node, and shares that node's kernel.
     fn is_holders_host(&self, node: &NodeName, seen: &Sighting, all: &[Use]) -> bool {
         let Some(holder) = self.holder else {
             return false;
@@ -157,8 +161,8 @@ impl Case<'_> {
             .filter(|one| self.is_node(holder.node, one.source.node()))
             .filter_map(|one| one.source.sighting())
             .find(|one| one.kind <= Kind::Released);
-        // A sandbox ID of 0 comes from a report made after a restore, which does not say where on
-        // the node the address is. Accept it.
+        // The sandbox ID is 0 in a report that was made after a restore. Such a report does not say
+        // where on the node the address is, so assume that it matches the ledger.
         seen.sandbox == 0
             || match own {
                 Some(own) => own.sandbox == seen.sandbox,
@@ -166,9 +170,12 @@ impl Case<'_> {
             }
     }
 
-    /// Returns true if `seen` is taken to be the sandbox that the ledger assigned the address to.
-    /// An agent has no record of a sandbox that was imported or was set up without the agent. So
-    /// exactly one sandbox on the allocation's node is accepted as the legitimate user.
+    /// Returns true if we assume that `seen` is the sandbox to which the ledger assigned the
+    /// address.
+    ///
+    /// The agent cannot always tell. It has no record of a sandbox that was imported, or that was
+    /// set up without the agent. So we accept exactly one sandbox on the allocation's node as the
+    /// legitimate user.
     fn is_holders_sandbox(&self, node: &NodeName, seen: &Sighting, all: &[Use]) -> bool {
         let Some(holder) = self.holder else {
             return false;
@@ -276,9 +283,9 @@ impl Case<'_> {
         {
             return false;
         }
-        // Kubernetes keeps showing the address on a previous pod that was fenced or whose node has
-        // died. If the node has an agent, only that agent can confirm that the old pod still uses
-        // the address.
+        // Kubernetes keeps showing the address on its previous pod if that pod was cut off from the
+        // network, or if its node has died. That is not a second user. So if the node has an agent,
+        // leave it to the agent to report whether the old pod still uses the address.
         let has_no_agent = self
             .ledger
             .node_named(&pod.report.node)
@@ -302,8 +309,8 @@ impl Case<'_> {
                 wrong.map(|one| findings::wrong_annotation(self.address, &one.source)),
             );
         }
-        // Report nothing if a stray (a pod found during a recovery that has no allocation) uses the
-        // address. The ledger already tracks that pod, and it has a route.
+        // Report nothing if the address is used by a pod that was found during a disaster recovery
+        // and has no allocation. The ledger already tracks such pods, and they have a route.
         if self.ledger.is_contested(self.address) {
             return Vec::new();
         }
@@ -328,9 +335,11 @@ impl Case<'_> {
     }
 }
 
-/// Removes reports that refer to the same user of an address. A pod and a sandbox on its node count
-/// as one user, represented by the pod. All nodes that have the address themselves also count as
-/// one user, because they may share it as a gateway address.
+/// Returns one report for each distinct user of an address.
+///
+/// A pod and a sandbox on the pod's node count as one user, which is represented by the pod. If
+/// several nodes have the address on their own interfaces, they also count as one user. They may
+/// legitimately share it as a gateway address.
 fn distinct_users<'a>(sources: &[&'a Source]) -> Vec<&'a Source> {
     let others = sources.iter().copied().filter(|one| !one.is_host());
     let (mut users, seen): (Vec<&Source>, Vec<&Source>) =
@@ -342,8 +351,9 @@ fn distinct_users<'a>(sources: &[&'a Source]) -> Vec<&'a Source> {
         let is_near = |one: &&Source| one.node() == pod.node();
         let own = sandboxes.iter().copied().find(is_near).and_then(sandbox);
         sandboxes.retain(|one| sandbox(one) != own);
-        // Drop a pod that is known only from its annotation if all sandboxes that its node's agent
-        // reported already belong to other pods.
+        // Drop this pod if only its annotation claims the address, and its node's scan does not
+        // back that up. That is the case if the scan found the address in some sandboxes, but those
+        // all belong to other pods.
         own.is_some() || !pod.is_annotation() || !seen.iter().any(is_near)
     });
     sandboxes.sort_by_key(|one| sandbox(one));

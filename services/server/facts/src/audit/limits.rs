@@ -1,6 +1,9 @@
-//! Limits how many addresses a namespace can block for other pods just by naming them in
-//! annotations. A namespace cannot block addresses that it could not be assigned, nor more
-//! addresses than it leaves available.
+//! Limits how many addresses a namespace can block through pod annotations.
+//!
+//! If a pod's annotation says that it uses an address, no other pod may get that address. Anyone
+//! who creates pods can write such annotations, so there are two limits. A namespace can only block
+//! addresses that it would be allowed to get. It also cannot block more addresses than it leaves
+//! available to others.
 
 use super::reports::PodKey;
 use berth_domain::Ledger;
@@ -38,8 +41,9 @@ struct Room {
 /// them.
 #[derive(Default)]
 struct Taken {
-    /// The number of IPv4 and of IPv6 addresses. They are counted separately, because a quota
-    /// counts one address of each family as a single address.
+    /// The number of blocked IPv4 addresses, and the number of blocked IPv6 addresses. They are
+    /// counted separately, because a quota counts a pair of one IPv4 and one IPv6 address as a
+    /// single address.
     by_family: [u128; 2],
     by_part: BTreeMap<Part, u128>,
 }
@@ -48,9 +52,9 @@ struct Taken {
 /// can block.
 pub(super) struct Limits<'a> {
     ledger: &'a Ledger,
-    /// The number of addresses that a previous leader withheld from pods and whose user is not
-    /// known yet. They count against every namespace. Otherwise a namespace could block another
-    /// half of the subnet after each election.
+    /// The number of addresses that a previous leader blocked, and whose user this leader does not
+    /// know yet. They count against the limit of every namespace. Otherwise a namespace could block
+    /// another half of the subnet after each election.
     unexplained: BTreeMap<Part, u128>,
     taken: BTreeMap<(ClusterName, Namespace), Taken>,
     rooms: BTreeMap<Part, Room>,
@@ -98,9 +102,12 @@ impl<'a> Limits<'a> {
         }
     }
 
-    /// Counts `address` against the namespace's limits, or returns the limit that it would exceed.
-    /// If `was_admitted` is true, the address remains blocked even when other pods have since
-    /// filled the subnet, because it may really be in use.
+    /// Decides whether the pod's namespace may block `address` through an annotation. If so, counts
+    /// the address against the namespace's limits. Otherwise returns the limit that would be
+    /// exceeded.
+    ///
+    /// `was_admitted` is true if the address is already blocked. It then stays blocked even if
+    /// other pods have since filled the subnet, because it may really be in use.
     pub fn admit(
         &mut self,
         pod: &PodKey,

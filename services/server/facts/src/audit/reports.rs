@@ -22,8 +22,9 @@ pub struct Sighting {
 pub enum Kind {
     /// The agent assigned the address to this sandbox.
     Assigned,
-    /// The agent assigned the address to this sandbox, but the sandbox cannot use it: it is fenced,
-    /// or its interface lacks the address. So it cannot cause a conflict.
+    /// The agent assigned the address to this sandbox, but the sandbox cannot use it. Either its
+    /// traffic is blocked (fenced), or its interface does not have the address. It therefore cannot
+    /// cause a conflict.
     Silent,
     /// The agent has no record of assigning the address to this sandbox.
     Foreign,

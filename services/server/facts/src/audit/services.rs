@@ -1,6 +1,8 @@
-//! Finds Services whose load balancer address or externalIPs lie in a subnet that Berth announces
-//! to the outside network. The agents cannot detect these conflicts, because a cluster node answers
-//! for the address rather than an unknown host.
+//! Finds Services that use an address from one of Berth's subnets, as a load balancer address or in
+//! externalIPs. Only subnets that Berth announces to the outside network are checked.
+//!
+//! The agents cannot detect these conflicts. They look for unknown hosts that answer for an
+//! address, but a Service's address is answered by one of the cluster's own nodes.
 
 use super::findings::{self, Finding};
 use super::reports::PodKey;
@@ -11,9 +13,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The maximum number of addresses per vSwitch that are withheld from pods because Services use
-/// them. Tenants can list arbitrary externalIPs, and the usual limit of half the subnet is no real
-/// limit for IPv6.
+/// The most addresses per vSwitch that are kept from pods because Services use them. A limit is
+/// needed because tenants can list arbitrary externalIPs. The general limit of half the subnet
+/// would be far too high for IPv6.
 const WITHHELD_MAX: usize = 1_024;
 
 /// Maps the namespace and name of each Service in one cluster to its load balancer addresses and
@@ -27,8 +29,8 @@ pub(super) type ServiceKey = PodKey;
 pub(super) struct Services {
     reported: BTreeMap<ClusterName, ExternalAddresses>,
     by_address: BTreeMap<IpAddr, Arc<ServiceKey>>,
-    /// The Service addresses that lie in vSwitches announced to the outside network, as of the last
-    /// audit round.
+    /// The Service addresses that lie in a vSwitch which Berth announces to the outside network.
+    /// This is updated in each audit round.
     in_range: BTreeMap<IpAddr, Arc<ServiceKey>>,
 }
 
@@ -53,8 +55,9 @@ impl Services {
         self.by_address.is_empty() && self.in_range.is_empty()
     }
 
-    /// Recomputes which Service addresses lie in announced vSwitches. Returns the addresses from
-    /// both before and after the update, all of which this audit round must compare.
+    /// Recomputes which Service addresses lie in a vSwitch that Berth announces to the outside
+    /// network. Returns all addresses that did so before this update or do so now. This audit round
+    /// must compare all of them with the ledger.
     pub fn follow(&mut self, ledger: &Ledger) -> Vec<IpAddr> {
         let all = announced(ledger).flat_map(|row| self.inside(row).take(WITHHELD_MAX));
         let now = all

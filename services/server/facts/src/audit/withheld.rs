@@ -17,19 +17,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// How long the audit leaves an address alone so that an import can take it. The import first frees
-/// the withheld address, and then assigns it within this time.
+/// How long the audit stops blocking an address so that an import can take it. Within this time,
+/// the import first frees the blocked address, and then assigns it.
 const IMPORT_MS: u64 = 5_000;
 
 /// Tracks the addresses that are withheld from pods because they are in use without an allocation.
 #[derive(Debug, Default)]
 pub(super) struct Withheld {
     entries: BTreeMap<IpAddr, Entry>,
-    /// The addresses that a previous leader withheld from pods. The node or cluster that reported
-    /// them in use may not have reported to this leader yet.
+    /// The addresses that a previous leader blocked because they were in use. This leader may not
+    /// know their users yet, because the node or cluster that reported them may not have reported
+    /// again.
     inherited: BTreeSet<IpAddr>,
-    /// The addresses that are not withheld, because only pod annotations name them and their
-    /// namespace has reached a limit.
+    /// Addresses that pod annotations claim to use, but that are not blocked for other pods. Their
+    /// namespace has already blocked as many addresses as it may.
     over_limit: BTreeMap<IpAddr, (Source, Limit)>,
 }
 
@@ -38,13 +39,15 @@ struct Entry {
     vswitch: VSwitchId,
     /// The reported user of the address, or `None` if the address is about to be freed.
     user: Option<User>,
-    /// The time at which the address's cooling period (the delay before reuse) ends. The address is
-    /// not freed earlier, so that withholding it cannot shorten that period.
+    /// A released address may only be reused after a cooling period. This is the time at which that
+    /// period ends. The audit does not free the address earlier, because blocking and freeing it
+    /// would otherwise shorten the period.
     cools_until_ms: u64,
     paused_until_ms: u64,
 }
 
-/// The reported user of an address, because of which the address is withheld from pods.
+/// Something that is reported to use an address without having an allocation. Because of it, no pod
+/// may get the address.
 #[derive(Debug)]
 pub(super) enum User {
     Reported(Source),
@@ -60,8 +63,8 @@ pub(super) struct Round<'a> {
     withhold: BTreeMap<VSwitchId, Vec<IpAddr>>,
     free: BTreeMap<VSwitchId, Vec<IpAddr>>,
     lent: BTreeSet<IpAddr>,
-    /// The per-namespace counters, computed when the round first needs them for an annotation or a
-    /// Service.
+    /// Counts how many addresses each namespace has blocked through annotations or Services. It is
+    /// computed when the round first needs it.
     limits: Option<Limits<'a>>,
 }
 
@@ -73,8 +76,9 @@ impl User {
         }
     }
 
-    /// Returns the pod or Service if the address comes from a field that a tenant can write: a pod
-    /// annotation or a Service. Returns `None` for reports from a node or the kubelet.
+    /// Returns the pod or Service that claims the address, if the claim comes from a field that
+    /// tenants can write. That is true of pod annotations and of Services. Returns `None` for
+    /// reports from a node or the kubelet.
     fn author(&self) -> Option<&PodKey> {
         match self {
             Self::Reported(source) => source.author(),
@@ -108,16 +112,16 @@ impl Withheld {
         !self.inherited.is_empty()
     }
 
-    /// Returns the addresses that a previous leader withheld from pods, and that no node has
-    /// reported to this leader yet.
+    /// Returns the addresses that a previous leader blocked because they were in use, and that no
+    /// node has reported to this leader yet.
     fn unconfirmed(&self, ledger: &Ledger) -> impl Iterator<Item = IpAddr> {
         let all = self.inherited.iter().copied();
         all.filter(move |address| ledger.address_state(*address) == Some(AddressState::Foreign))
     }
 
-    /// Returns an address that stays withheld only because some node or cluster has not reported to
-    /// this leader yet. The address has either no known user, or only one named by an annotation or
-    /// a Service.
+    /// Returns an address that a previous leader blocked, and that cannot be freed until all nodes
+    /// and clusters have reported to this leader. Only addresses without a trustworthy user are
+    /// considered. They have no known user, or only one that an annotation or a Service names.
     pub(crate) fn awaiting_witness(&self, ledger: &Ledger) -> Option<IpAddr> {
         self.unconfirmed(ledger).find(|address| {
             self.user(*address)
@@ -125,8 +129,9 @@ impl Withheld {
         })
     }
 
-    /// Returns true if a previous leader withheld `address`, and its user may be known only to a
-    /// node or cluster that has not reported to this leader yet.
+    /// Returns true if a previous leader blocked `address` because it was in use, and this leader
+    /// has not confirmed that yet. The node or cluster that knows its user may not have reported to
+    /// this leader.
     pub(crate) fn is_inherited(&self, address: IpAddr) -> bool {
         self.inherited.contains(&address)
     }
@@ -144,8 +149,8 @@ impl Withheld {
         std::mem::take(&mut self.inherited)
     }
 
-    /// Suspends the withholding of `address` for `IMPORT_MS`, so that the caller can free and
-    /// assign it. Returns false if the address is not withheld.
+    /// Stops blocking `address` for `IMPORT_MS`, so that the caller can free it and then assign it.
+    /// Returns false if the audit has not blocked the address.
     pub fn pause(&mut self, address: IpAddr, now_ms: u64) -> bool {
         let Some(entry) = self.entries.get_mut(&address) else {
             return self.inherited.contains(&address);
@@ -154,8 +159,9 @@ impl Withheld {
         true
     }
 
-    /// Decides whether to withhold or free `address`, given its reported `users`, and records the
-    /// decision in `round`. Returns true if the next round must check the address again.
+    /// Decides whether `address` must be withheld from pods because it has `users`, or can be
+    /// freed. Records the decision in `round`. Returns true if the next round must check the
+    /// address again.
     pub fn decide(&mut self, round: &mut Round<'_>, address: IpAddr, users: Vec<User>) -> bool {
         self.over_limit.remove(&address);
         let ledger = round.ledger;
@@ -190,9 +196,9 @@ impl Withheld {
             self.entries.remove(&address);
             return false;
         }
-        // Only a node's report confirms an address that a previous leader withheld. A report from
-        // Kubernetes may be refuted later, while a node that has not reported yet may still use the
-        // address.
+        // A previous leader may have blocked this address. Consider its user known only if a node
+        // reports it. A report from Kubernetes is not enough, because it may be disproved later. We
+        // would then free the address, although a node that has not reported yet may still use it.
         if users
             .iter()
             .filter_map(User::source)
@@ -228,9 +234,10 @@ impl Withheld {
         true
     }
 
-    /// Returns the first of `users` that is allowed to block `address` for other pods. Limits apply
-    /// only to annotations and Services. They are checked every time, because they may have changed
-    /// since the address was first withheld.
+    /// Returns the first of `users` that is allowed to block `address` for other pods.
+    ///
+    /// Only annotations and Services are subject to limits. The limits are checked on every call,
+    /// because they may have changed since the address was first blocked.
     fn first_within_limits(
         &mut self,
         round: &mut Round<'_>,
@@ -288,9 +295,9 @@ impl Withheld {
         true
     }
 
-    /// Returns one problem report for each vSwitch with withheld addresses, and one for each
-    /// namespace that exceeds a limit. The nodes' own addresses are not reported, because they need
-    /// no action.
+    /// Returns the problems to show to users. There is one for each vSwitch in which addresses are
+    /// blocked, and one for each namespace that has tried to block too many. Addresses that belong
+    /// to the nodes themselves are not reported, because they need no action.
     pub fn findings(&self, ledger: &Ledger) -> Vec<Finding> {
         let mut by_vswitch = BTreeMap::new();
         for (address, entry) in &self.entries {

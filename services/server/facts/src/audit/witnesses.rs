@@ -1,13 +1,14 @@
-//! Tracks when each node and each Kubernetes cluster last reported to the audit, and which parts of
-//! the cluster cannot be compared with the ledger as a result.
+//! Tracks when each node and each Kubernetes cluster last reported to the audit. From that, it
+//! determines which parts of the cluster cannot be compared with the ledger, because their reports
+//! are missing.
 
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, NodeName};
 use berth_domain::row::Node;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The time without a report after which an agent or operator counts as unresponsive. It covers two
-/// session renewals by an agent, or three operator heartbeats, plus a margin.
+/// An agent or operator counts as unresponsive if it has not reported for this long. That is a
+/// little more than two of an agent's session renewals, or three of the operator's heartbeats.
 const SILENT_AFTER_MS: u64 = 35_000;
 
 /// The status of the reporter (usually the operator) that sends one Kubernetes cluster's state to
@@ -17,8 +18,8 @@ pub struct Kubernetes {
     /// The time at which the reporter's list of objects was last known to be up to date. `None` if
     /// this leader has not received a list.
     pub heard_ms: Option<u64>,
-    /// True if missing reports are a problem, because the reporter is an operator or a previous
-    /// leader relied on it. Reports sent manually by a user may simply stop.
+    /// True if it is a problem when the reports stop. That is the case if an operator sends them,
+    /// or if a previous leader relied on them. Reports that a user sends manually may simply stop.
     pub is_expected: bool,
     /// True if the operator's version is too old to report pod addresses.
     pub lacks_addresses: bool,
@@ -36,7 +37,8 @@ pub struct Gap {
     pub why: String,
     /// How long the reports have been missing, as far as this leader can tell.
     pub for_ms: u64,
-    /// False if no reports are expected, because the cluster is set up without this reporter.
+    /// False if the missing reports are normal, because the cluster was set up without the
+    /// component that would send them.
     pub needs_attention: bool,
 }
 
@@ -112,16 +114,16 @@ impl Witnesses {
     }
 
     /// Returns true if all nodes and Kubernetes clusters have reported to this leader. Until then,
-    /// an address that a previous leader withheld from pods may have a user that this leader has
-    /// not learned about.
+    /// the addresses that a previous leader blocked must stay blocked, because this leader may not
+    /// have heard of their users yet.
     pub(crate) fn have_all_spoken(&self, ledger: &Ledger, now_ms: u64) -> bool {
         self.age_ms(None, now_ms) > SILENT_AFTER_MS
             && self.kubernetes_gaps(ledger, now_ms).is_empty()
             && self.overdue_node(ledger, now_ms).is_none()
     }
 
-    /// Returns a node that should have reported to this leader by now, but has not. Nodes without
-    /// allocations count too, because they may run pods whose addresses come from another IP
+    /// Returns a node that should have reported to this leader by now, but has not. This includes
+    /// nodes without allocations, because they may run pods whose addresses come from another IP
     /// address manager.
     pub(crate) fn overdue_node(&self, ledger: &Ledger, now_ms: u64) -> Option<NodeName> {
         let has_kubernetes = self
@@ -206,8 +208,8 @@ impl Witnesses {
                 needs_attention: true,
             })
         };
-        // If no operator has ever reported to this leader, use the node records to detect that the
-        // cluster runs on Kubernetes.
+        // No operator has reported to this leader. If the ledger's node records show that the
+        // cluster runs on Kubernetes, those reports are missing.
         if self.clusters.is_empty() && ledger.nodes().any(|node| node.joined || node.uid.is_some())
         {
             return Vec::from_iter(gap("Kubernetes' pods".into(), &Kubernetes::default()));

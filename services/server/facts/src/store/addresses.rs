@@ -93,8 +93,9 @@ impl Facts {
             );
             let is_whole = !std::mem::replace(&mut list.addresses.is_followed, true);
             let changes = std::mem::take(&mut list.addresses.changes);
-            // Skip the list of an operator that is too old to report addresses. Otherwise the audit
-            // would free addresses that a newer operator reported as in use.
+            // If the operator is too old to report pod addresses, do not pass its list to the
+            // audit. The audit would conclude that no addresses are in use, and free those that a
+            // newer operator had reported.
             lists.extend((!lacks_addresses).then(|| (name.clone(), is_whole, changes)));
         }
         audit.report_services(services);

@@ -21,8 +21,8 @@ impl Case<'_> {
         let should_be_seen = is_unseen
             && self.witnesses.is_scanned(node, self.now_ms)
             && !self.may_be_hidden(one, pod);
-        // Only a sufficiently late scan can refute the report, because an earlier scan may have run
-        // before the sandbox was created.
+        // A scan that did not find the address disproves the report only if it ran late enough. An
+        // earlier scan may have run before the sandbox was created.
         if should_be_seen && self.witnesses.node_scanned_ms(node) >= since_ms + NODE_LAG_MS {
             Credit::Refuted
         } else if is_annotation && limits::allowance(self.ledger, &pod.key, self.address).is_err() {
@@ -34,9 +34,9 @@ impl Case<'_> {
         }
     }
 
-    /// Returns true if the node report `other` could be the sandbox of `pod`. The sandbox that the
-    /// ledger assigned the address to does not qualify. Neither does a sandbox that may have been
-    /// deleted since the scan.
+    /// Returns true if the node's report `other` confirms that `pod` uses the address, because the
+    /// reported sandbox could be that pod's. Two kinds of sandbox do not count: the one that the
+    /// ledger assigned the address to, and one that may have been deleted since the scan.
     fn confirms(&self, other: &Use, pod: &Pod) -> bool {
         *other.source.node() == pod.report.node
             && match other.source.kind() {
@@ -47,8 +47,8 @@ impl Case<'_> {
             }
     }
 
-    /// Returns true if the pod might use the address somewhere that a scan of the node cannot see:
-    /// inside a virtual machine, or through DPDK on a secondary interface.
+    /// Returns true if the pod might use the address in a place that a scan of the node cannot see.
+    /// Such a place is a virtual machine, or a secondary interface that is driven through DPDK.
     fn may_be_hidden(&self, one: &Use, pod: &Pod) -> bool {
         let report = &pod.report;
         if !one.source.is_annotation() {
@@ -56,8 +56,8 @@ impl Case<'_> {
         }
         let mut status = report.status.iter();
         let has_sandbox = status.any(|at| self.scans.has_sandbox_with(&report.node, *at));
-        // If the annotation named the address while another pod held it, do not assume that this
-        // pod uses the address now.
+        // If the annotation already named the address while another pod held it, the annotation was
+        // wrong then. Do not assume that this pod uses the address now.
         one.is_last_holder != Some(false) && (report.has_own_kernel || has_sandbox)
     }
 }
