@@ -338,7 +338,8 @@ calls! { Recovery:
     /// cluster of servers.
     reinstate = Reinstate(ReinstateRequest, change) -> GetRecoveryResponse, ONCE;
     /// Allows servers that were restored from a backup to change all of their cloud network
-    /// interfaces (ENIs).
+    /// interfaces (ENIs). This includes the ENIs of instances that have not reported since the
+    /// restore.
     take_over = TakeOver(TakeOverRequest, change) -> GetRecoveryResponse, REPEATABLE;
 }
 
