@@ -1,9 +1,11 @@
 //! Maps the cloud's error codes to causes that Berth can act on.
 //!
-//! The codes come from the API reference for the actions that Berth uses, for STS and for the
-//! gateway ("common error codes"), and from errors that Terway handles. Some codes have two
-//! spellings, and the table has both. If the reference does not say whether the call took effect,
-//! the cause is an uncertain one (see [`Cause::is_certain`]).
+//! The codes have two sources. One is the API reference, including STS and the gateway's "common
+//! error codes". The other is the errors that Terway (Alibaba Cloud's own CNI plugin) handles. Some
+//! codes have two spellings, and the table has both.
+//!
+//! For some codes, the reference does not say whether the call took effect. These map to an
+//! uncertain cause (see [`Cause::is_certain`]).
 
 mod table;
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Decodes an HTTP response from the cloud into a reply or an error.
 //!
-//! IDs and addresses are parsed strictly. One invalid entry fails the whole response, because a
-//! list with a missing entry would make an address look free. If the response to a modifying call
-//! cannot be parsed, the call's outcome is unknown.
+//! IDs and addresses are parsed strictly, and one invalid entry fails the whole response. Skipping
+//! the entry could make an address look free when it is in use. If the response to a modifying call
+//! cannot be parsed, the call's outcome is reported as unknown.
 
 mod eni;
 mod inventory;
@@ -126,9 +126,10 @@ fn succeeded(action: Action, body: &[u8]) -> Result<Result<Reply, Error>, Unread
     Ok(Ok(Reply { call, body }))
 }
 
-/// Returns the error for a create call that succeeded without returning an ENI. The API reference
-/// says: "If NetworkInterfaceId is empty in the response, no ENI is created. Call the operation
-/// again". The outcome is treated as uncertain, because a retry with the same token is harmless.
+/// Returns the error for a create call that reported success, but returned no ENI. The API
+/// reference says: "If NetworkInterfaceId is empty in the response, no ENI is created. Call the
+/// operation again". Berth still treats the outcome as uncertain. That is safe, because a retry
+/// with the same idempotency token is harmless.
 fn nothing_created(action: &'static str) -> Error {
     Error::of(
         action,

@@ -45,8 +45,9 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Nested<T> {
     }
 }
 
-/// Appends the lists in the wrapper object directly. Deserializing into a map instead would compile
-/// a separate B-tree for each item type.
+/// Appends the items of each list in the wrapper object directly to the result. Deserializing the
+/// wrapper into a map would be simpler, but would compile a separate copy of the B-tree code for
+/// each item type.
 impl<'de, T: Deserialize<'de>> Visitor<'de> for Nested<T> {
     type Value = Self;
 

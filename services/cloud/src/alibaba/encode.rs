@@ -1,10 +1,10 @@
 //! Encodes a call as an API product, an action and parameters. The names and formats match the
-//! official SDK (`alibabacloud_ecs20140526` 7.11.8 and `alibabacloud_vpc20160428` 7.2.2), and
+//! official SDK (`alibabacloud_ecs20140526` 7.11.8 and `alibabacloud_vpc20160428` 7.2.2).
 //! `tests/wire` compares them with that SDK's output.
 //!
-//! Every call lists its addresses explicitly. No code here can write
-//! `SecondaryPrivateIpAddressCount`, `Ipv6AddressCount` or a prefix, so the cloud never picks an
-//! address by itself.
+//! Every call lists its addresses explicitly, so that the cloud never picks an address by itself.
+//! For that reason, no code here can write `SecondaryPrivateIpAddressCount`, `Ipv6AddressCount` or
+//! a prefix.
 
 mod change;
 mod look;
@@ -33,8 +33,9 @@ type Refusal = String;
 
 /// Encodes a call as a request for the given region.
 ///
-/// Fails with [`Cause::Invalid`] if a required list is empty, or a list is longer than the API
-/// allows. An empty list of addresses or instances must never be mistaken for "all of them".
+/// Fails with [`Cause::Invalid`] if a list is longer than the API allows, or if a required list is
+/// empty. Empty lists of addresses or instances are rejected so that the cloud cannot interpret
+/// them as "all".
 pub fn encode(call: &Call, region: &RegionId) -> Result<Request, Error> {
     let action = call.action();
     let parameters =

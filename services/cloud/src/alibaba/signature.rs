@@ -26,7 +26,8 @@ pub struct Unsigned<'a> {
     /// The current time in UTC, such as `2023-10-26T10:22:32Z`. It must be within 15 minutes of the
     /// cloud's clock.
     pub date: &'a str,
-    /// A unique value that this access key has never used before.
+    /// A unique value for this request. It must never have been used before with the same access
+    /// key.
     pub nonce: &'a str,
 }
 

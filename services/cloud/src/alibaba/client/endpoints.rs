@@ -7,8 +7,8 @@ use std::net::IpAddr;
 /// The address of the ECS instance metadata service.
 const METADATA: &str = "http://100.100.100.200";
 
-/// The public endpoints that do not follow the usual naming pattern. They are taken from the
-/// official SDK, without the regions that are closed to the public.
+/// The public endpoints that do not follow the usual naming pattern. The list is taken from the
+/// official SDK, but omits the regions that are closed to the public.
 const EXCEPTIONS: [(Product, &str, &str); 4] = [
     (Product::Ecs, "cn-hangzhou", "ecs-cn-hangzhou.aliyuncs.com"),
     (Product::Ecs, "cn-hangzhou-finance", "ecs.aliyuncs.com"),

@@ -84,7 +84,7 @@ pub async fn instance_region(
 
 impl Metadata<'_> {
     /// Obtains a token for the metadata service. If that fails and `is_optional` is true, returns
-    /// an empty token, which means requests without one (IMDSv1).
+    /// an empty token. Requests are then sent without a token (IMDSv1).
     pub async fn token(&self, is_optional: bool) -> Result<String, Error> {
         match self.text("PUT", TOKEN_PATH, (TOKEN_TTL, TOKEN_TTL_S)).await {
             Err(_) if is_optional => Ok(String::new()),
@@ -113,8 +113,8 @@ impl Metadata<'_> {
             .map_err(|error| wrong(Cause::Credentials, error.to_string()))?;
         let answer = self.transport.send(endpoint, request, &|| true).await;
         let answer = answer.map_err(|failure| match failure {
-            // Report `NotSent` in either case, because the API call that needed this metadata was
-            // never sent.
+            // Report `NotSent` even if the outcome of this request is unknown. What matters to the
+            // caller is its own API call, which needed this metadata and was never sent.
             Failure::NotSent(why) | Failure::Unknown(why) => wrong(Cause::NotSent, why),
         })?;
         match answer.status {

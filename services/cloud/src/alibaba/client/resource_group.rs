@@ -1,7 +1,8 @@
 //! Adds the configured resource group to the API calls that need it.
 //!
-//! In a list call, the group also acts as a filter, and Berth treats unlisted resources as deleted.
-//! A list call therefore includes the group only if it is forbidden or returns nothing without it.
+//! In a list call, the group also acts as a filter. That is risky, because Berth treats unlisted
+//! resources as deleted. So a list call is first tried without the group. It is repeated with the
+//! group only if it was forbidden or returned nothing.
 
 use super::{Client, SetupError};
 use crate::alibaba::encode::Request;
@@ -15,15 +16,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 const PARAMETER: &str = "ResourceGroupId";
-/// How long a list action keeps using the resource group after it was forbidden without it. After
-/// that it is tried without the group again, because the credentials may have been given more
-/// rights.
+/// If a list action was forbidden without the resource group, it is sent with the group for this
+/// long. After that, it is tried without the group again, because the credentials may have been
+/// given more rights.
 const RECHECK_AFTER: Duration = Duration::from_secs(600);
 
 pub(super) struct ResourceGroup {
     pub id: ResourceGroupId,
-    /// The list actions that were allowed only with the resource group, each with the time at which
-    /// that was found.
+    /// The list actions that the cloud allowed only with the resource group, each with the time at
+    /// which this was discovered.
     limited: Mutex<BTreeMap<Action, SystemTime>>,
 }
 
@@ -83,9 +84,9 @@ impl ResourceGroup {
         if !self.is_limited(action, client.now()) {
             match client.request(order, &request).await {
                 Err(error) if error.cause == Cause::Forbidden => was_forbidden = true,
-                // Retry an empty list with the resource group, because credentials without
-                // account-wide rights may get an empty list instead of an error. An empty list does
-                // not prove that, so it is not remembered.
+                // If the list is empty, try again with the resource group. Credentials without
+                // account-wide rights may get an empty list instead of an error. The list may also
+                // really be empty, so the action is not recorded as needing the group.
                 Ok(reply) if is_empty(&reply.body) => {}
                 answer => return answer,
             }

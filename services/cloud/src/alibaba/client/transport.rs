@@ -1,9 +1,9 @@
-//! An HTTP/1.1 client with a connection pool, which always reports whether a failed request may
-//! have been sent.
+//! An HTTP/1.1 client with a connection pool. When a request fails, the client always reports
+//! whether it may have been sent. A request that may have been sent is never resent.
 //!
-//! A library's pool is not used, for two reasons. The caller must be able to cancel a request after
-//! the connection is established. And a request that was never sent must be distinguishable from
-//! one that got no response. A request that may have been sent is never resent.
+//! There are two reasons for not using a library's connection pool:
+//! - The caller must be able to cancel a request after the connection is established.
+//! - The caller must be able to tell a request that was never sent from one that got no response.
 
 use super::endpoints::Endpoint;
 use crate::alibaba::decode::Answer;
@@ -184,8 +184,8 @@ async fn handshake(stream: Box<dyn Stream>) -> Result<SendRequest<Full<Bytes>>, 
     let shaken = http1::handshake(TokioIo::new(stream)).await;
     let (sender, connection) = shaken.map_err(|error| error.to_string())?;
     tokio::spawn(async move {
-        // Ignore the connection's error here, because any request that is waiting on the connection
-        // fails too.
+        // Ignore the connection's error here. Any request that is using the connection fails too,
+        // and reports the error to its caller.
         let _ = connection.await;
     });
     Ok(sender)

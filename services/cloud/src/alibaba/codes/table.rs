@@ -15,8 +15,8 @@ pub(super) const CODES: &[(&str, Cause)] = &[
     ("IdempotentProcessing", Cause::Unknown),
     ("LastTokenProcessing", Cause::Unknown),
     ("OperationFailed.LastTokenProcessing", Cause::Unknown),
-    // Berth never reuses a nonce, so something on the way has repeated the request. The first copy
-    // may have taken effect.
+    // Berth never reuses a nonce, so something between Berth and the cloud must have repeated the
+    // request. The first copy may have taken effect.
     ("SignatureNonceUsed", Cause::Unknown),
     // Another operation on the resource is in progress.
     ("Operation.Conflict", Cause::Conflict),

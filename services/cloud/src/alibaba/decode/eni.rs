@@ -143,8 +143,8 @@ fn addresses4(
         Some(primary) => primary,
         None => address(beside)?,
     };
-    // Remove the primary address from the secondary ones. It ends up there if the response's list
-    // does not mark it.
+    // Remove the primary address from the secondary ones. If the response's list does not mark any
+    // address as primary, the loop above has counted it as secondary.
     secondary.retain(|address| *address != primary);
     Ok((primary, secondary))
 }

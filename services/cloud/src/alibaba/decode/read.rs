@@ -39,8 +39,7 @@ pub fn number<N>(what: &str, number: Option<N>) -> Result<N, Unreadable> {
     number.ok_or_else(|| format!("{what} is missing"))
 }
 
-/// Returns a required list. The list may be empty, but a response without the field is not a valid
-/// response to this action.
+/// Returns a required list, or an error if the field is missing. An empty list is valid.
 pub fn list<T>(what: &str, list: Option<T>) -> Result<T, Unreadable> {
     list.ok_or_else(|| format!("{what} is missing"))
 }

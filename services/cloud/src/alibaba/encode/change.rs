@@ -39,8 +39,8 @@ pub(super) fn create(create: &CreateNetworkInterface) -> Result<Parameters, Refu
     parameters.list("PrivateIpAddress", &create.secondary);
     parameters.list("Ipv6Address", &create.ipv6);
     parameters.set("DeleteOnRelease", create.delete_on_release);
-    // Set this explicitly although it is the documented default. Like Terway, Berth does not rely
-    // on that default.
+    // Set this explicitly, although `false` is the documented default. Terway (Alibaba Cloud's own
+    // CNI plugin) does not rely on that default either.
     parameters.set("SourceDestCheck", false);
     let description = Some(&create.description).filter(|text| !text.is_empty());
     parameters.set_if_some("Description", description);
