@@ -3,17 +3,17 @@
 //!
 //! This code does no I/O. It takes the monotonic time and jitter values as arguments, and returns
 //! the tickets of the calls that may be sent. Only the leader has a budget. A new leader starts
-//! with a full one, and the first throttling response corrects that if necessary.
+//! with a full one. If that is too optimistic, the first throttling response corrects it.
 //!
-//! * Each action has a token bucket. Its burst and its rate add up to the cloud's limit per minute,
-//!   so that no sliding minute exceeds the limit. (Terway allows a whole minute's calls as a burst,
-//!   and so may send twice the limit.)
+//! * Each action has a token bucket. The burst size and the refill per minute add up to the cloud's
+//!   limit per minute, so no sliding minute exceeds the limit. (Terway, Alibaba Cloud's own CNI
+//!   plugin, allows a whole minute's calls as a burst, and so may send twice the limit.)
 //! * Calls are served by priority, in the order of [`Lane`]. Within a lane, the nodes take turns,
 //!   so that no node waits behind all jobs of another. Every [`TURN_OF_OTHERS`]th call of an action
 //!   goes to one of the lower lanes in turn, so that none starves.
-//! * A throttling response halves the action's rate, and pauses the action for a time that doubles
-//!   with each such response. The rate then recovers gradually. This is additive increase and
-//!   multiplicative decrease, with jitter as in the AWS Architecture Blog (2015).
+//! * A throttling response halves the action's rate and pauses the action. The pause doubles with
+//!   each such response. The rate then recovers gradually. This is additive increase and
+//!   multiplicative decrease, with jitter as described in the AWS Architecture Blog (2015).
 //! * When many calls fail, the [`Level`] restricts which calls are still sent.
 
 mod bucket;
@@ -33,7 +33,8 @@ use std::collections::BTreeMap;
 /// Every 20th call of an action goes to a lower-priority lane if one is waiting, so that no lane
 /// starves.
 pub const TURN_OF_OTHERS: u32 = 20;
-/// The interval between two calls while the cloud API is down, and only probe calls are sent.
+/// While the cloud API is down, only occasional calls are sent, to probe whether it has recovered.
+/// This is the interval between them.
 const PROBE_EVERY_MS: u64 = 5_000;
 
 /// Identifies a queued call, so that the rate limiter can report when it may be sent.
@@ -90,7 +91,8 @@ pub struct Budget {
 /// Tracks when the lower-priority lanes of one action get their next turn.
 #[derive(Clone, Copy, Debug, Default)]
 struct Turns {
-    /// The number of calls granted to the highest waiting lane since a lower lane last had a turn.
+    /// The number of calls granted to the highest-priority waiting lane since the last turn of a
+    /// lower-priority lane.
     passed_over: u32,
     last: Option<Lane>,
 }
@@ -149,8 +151,9 @@ impl Budget {
         self.queues.retain(|_, queue| !queue.is_empty());
     }
 
-    /// Moves a queued call to a higher-priority lane, behind the same node's other calls there.
-    /// Does nothing if the call already has that priority or a higher one, or is not queued.
+    /// Moves a queued call to a higher-priority lane. The call is placed behind any calls of the
+    /// same node that are already in that lane. Does nothing if the call is not queued, or already
+    /// has at least that priority.
     pub fn hasten(&mut self, ticket: Ticket, lane: Lane) {
         let mut found = None;
         for ((action, of), queue) in &mut self.queues {
@@ -202,8 +205,8 @@ impl Budget {
         ticket
     }
 
-    /// Returns the lanes that have calls of this action waiting, and that are allowed at the
-    /// current level. The highest priority comes first.
+    /// Returns the priority lanes in which calls of this action are waiting, highest priority
+    /// first. Lanes that the current [`Level`] forbids are left out.
     fn lanes(&self, action: Action) -> impl Iterator<Item = Lane> {
         let level = self.levels.now();
         let waits = move |lane: &Lane| self.queues.contains_key(&(action, *lane));
@@ -257,7 +260,7 @@ impl Budget {
     }
 
     /// Returns the monotonic time at which [`Self::grant`] may next return a ticket. Returns `None`
-    /// if no call that the current level allows is waiting.
+    /// if no call is waiting, or if the current [`Level`] forbids all waiting calls.
     pub fn next_due_ms(&mut self, now_ms: u64) -> Option<u64> {
         let waiting: Vec<Action> = Action::ALL
             .into_iter()
@@ -274,7 +277,7 @@ impl Budget {
         Some(due_ms.max(probe_ms))
     }
 
-    /// Returns how far calls are currently restricted because the cloud API is failing.
+    /// Returns how strictly calls are currently limited in response to failures of the cloud API.
     pub fn level(&self) -> Level {
         self.levels.now()
     }

@@ -6,11 +6,12 @@ use crate::id::*;
 use crate::token::ClientToken;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// The maximum number of addresses in one call. This is the cloud's limit for IPv6 and for a
-/// detached ENI, and Berth also applies it to unassigning.
+/// The maximum number of addresses in one call. The cloud imposes this limit on IPv6 addresses, and
+/// on calls for a detached ENI. Berth also applies it when unassigning.
 pub const ADDRESSES_PER_CALL: usize = 10;
-/// The maximum number of IPv4 addresses that Berth assigns in one call. On an attached ENI, the
-/// cloud's only limit is that of the instance type (ECS API, `PrivateIpAddress.N`).
+/// The maximum number of IPv4 addresses that Berth assigns in one call. For an attached ENI, the
+/// cloud has no per-call limit, only the instance type's limit per ENI (ECS API,
+/// `PrivateIpAddress.N`).
 pub const IPV4_PER_ASSIGN: usize = 50;
 /// The maximum number of ENIs that a query by tags returns over all its pages. Further matches are
 /// omitted without any indication (ECS API, `Tag.N.Value`).

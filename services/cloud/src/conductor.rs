@@ -2,21 +2,23 @@
 //! next, and what progress to report to the ledger.
 //!
 //! This code does no I/O. It takes the time, the cloud's answers and the ledger's rows as input,
-//! and returns a [`Next`] action. It runs on the leader, and a new leader rebuilds it from the
-//! job's row, so safety never depends on its memory.
+//! and returns a [`Next`] action. It runs on the leader. A new leader rebuilds it from the job's
+//! row, so safety never depends on what is in memory.
 //!
-//! The ledger decides what follows from a report. This module decides what may be reported:
+//! The ledger decides what follows from a report. This module decides what may be reported, by
+//! these rules:
 //!
-//! * A call is made without a prior query only if it cannot have been made before. That is the case
+//! * A call is normally preceded by a query, in case it was already made. The query is skipped only
 //!   on a step's first attempt, by the leader that advanced the job to that step. Any other leader
-//!   first reports that an earlier call's outcome is unknown, and queries the cloud.
-//! * If a query shows that something exists, that is reported at once. If it shows that something
-//!   is missing, that is trusted only if the query began [`SETTLE_MS`] after the step, because
-//!   query results lag. The exception is an address that a claim is waiting for. Once the cloud has
+//!   first reports that an earlier call's outcome is unknown, and then queries the cloud.
+//! * If a query shows that something exists, that is reported at once.
+//! * Query results can lag. So if a query shows that something is missing, it is trusted only if it
+//!   began at least [`SETTLE_MS`] after the step.
+//! * There is one exception, for an address that a claim is waiting for. Once the cloud has
 //!   confirmed its unassignment, its absence is trusted at once, because even a stale result is
 //!   then correct.
-//! * If a call is rejected after an earlier call with an unknown outcome, the rejection is reported
-//!   only after a query.
+//! * If a call is rejected, but an earlier call had an unknown outcome, the cloud is queried before
+//!   the rejection is reported.
 
 mod answer;
 mod detach;
@@ -41,10 +43,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The longest time by which the cloud's query results are assumed to lag behind reality. The cloud
-/// documents no bound, and Terway waits for at most 5 s.
+/// documents no bound. For comparison, Terway (Alibaba Cloud's own CNI plugin) waits for at most 5
+/// s.
 pub const SETTLE_MS: u64 = 10_000;
-/// The delay before an attach or detach is first checked. These take 2 to 5 s, and Terway waits
-/// equally long.
+/// The delay before an attach or detach is first checked. These operations take 2 to 5 s. Terway
+/// (Alibaba Cloud's own CNI plugin) uses the same delay.
 const USUAL_MS: u64 = 3_000;
 /// The interval at which an operation in progress is polled. For comparison, an attach takes 2 to 5
 /// s.
@@ -71,8 +74,8 @@ pub struct Conductor {
     /// True if the call for the current step and attempt may already have been made.
     may_have_been_made: bool,
     stage: Stage,
-    /// True if only some of the step's addresses were assigned. The call cannot be repeated for the
-    /// rest, because the cloud associates its idempotency token with the full list.
+    /// True if only some of the step's addresses were assigned. The call cannot be repeated for
+    /// just the remaining addresses, because its idempotency token is tied to the full list.
     is_short: bool,
     /// The number of consecutive failures in the current step.
     failures: u32,
@@ -95,7 +98,8 @@ pub struct Conductor {
     came_from: Option<InstanceId>,
     /// The addresses whose unassignment the cloud has confirmed in its response to a call.
     taken_off: Vec<IpAddr>,
-    /// True if a pod's static address was reported to depend on this job. See [`Self::hasten`].
+    /// True if the caller has reported that a pod's static address depends on this job. See
+    /// [`Self::hasten`].
     is_hastened: bool,
     trouble: Option<Error>,
 }
@@ -217,8 +221,9 @@ impl Conductor {
         self.trouble.as_ref()
     }
 
-    /// Makes the job poll the cloud sooner and more often. Use this if a pod's static address
-    /// depends on the job, although the job itself refers to no claim.
+    /// Makes the job poll the cloud sooner and more often. Call this if a pod is waiting for its
+    /// static address because of this job. The conductor cannot see that by itself if the job
+    /// refers to no claim.
     pub fn hasten(&mut self) {
         let is_new = !std::mem::replace(&mut self.is_hastened, true);
         if is_new && self.job.step.only_looks() && matches!(self.stage, Stage::Resting(_)) {
@@ -311,9 +316,9 @@ impl Conductor {
     fn first(&self, moment: Moment) -> Stage {
         match self.job.step {
             step if step.only_looks() => {
-                // An unassign cannot finish until an earlier call with an unknown outcome can no
-                // longer take effect. Queries before then would change nothing, so skip them,
-                // unless a claim is waiting for the address.
+                // An earlier call with an unknown outcome may still take effect, and the unassign
+                // job must stay open until that risk has passed. Querying earlier could not end the
+                // job, so wait until then. The exception is an address that a claim is waiting for.
                 let doubt = match step {
                     Step::AwaitUnassigned if !self.is_awaited() => self.doubt_ends_ms(moment),
                     _ => None,
@@ -331,8 +336,8 @@ impl Conductor {
                 Stage::ToLook(Why::BeforeACall)
             }
             Step::Detach if self.is_somewhere() => Stage::ToLook(Why::BeforeACall),
-            // The ENI is no longer needed, and no create call has been made yet. Report a
-            // rejection, so that the job ends.
+            // The ENI is no longer needed, and it has not been created yet. Report the create call
+            // as rejected without making it, so that the job ends.
             Step::Create if self.is_leaving() => {
                 Stage::ToReport(refusal::report(row::Cause::Other, Vec::new()))
             }
@@ -364,9 +369,12 @@ impl Conductor {
         self.job.work == row::Work::CreateEni && self.job.step == Step::AwaitAttached
     }
 
-    /// Returns true if a stale query result cannot wrongly show the ENI as attached to its target,
-    /// because the ENI is new or comes from another instance. A moved trunk member does not
-    /// qualify, because a stale result could show a VLAN ID that another ENI has by now.
+    /// Returns true if an early query can be trusted when it shows the ENI as attached to the
+    /// target instance. That is the case if the ENI is new or comes from another instance, because
+    /// even a stale result cannot then show it there by mistake.
+    ///
+    /// A trunk member that is being moved is excluded. A stale result could show its old VLAN ID,
+    /// which another ENI may have by now.
     fn is_new_there(&self) -> bool {
         let was_elsewhere =
             { self.came_from.as_ref() }.is_some_and(|on| *on != self.setting.instance);
@@ -390,8 +398,8 @@ impl Conductor {
         self.is_awaited() && addresses.all(|at| self.taken_off.contains(at))
     }
 
-    /// Returns true if it is not known which instance or trunk the ENI must be detached from, so
-    /// that a query must find out first.
+    /// Returns true if the cloud must be queried before the ENI is detached, because it is unknown
+    /// which instance or trunk the ENI is attached to.
     fn is_somewhere(&self) -> bool {
         let moves = self.job.work == row::Work::MoveEni && self.origin().is_none();
         moves || self.is_member() && self.on.is_none()
@@ -405,8 +413,9 @@ impl Conductor {
         self.eni.state == row::EniState::Leaving
     }
 
-    /// Returns the monotonic time after which an earlier call with an unknown outcome can no longer
-    /// take effect. Returns `None` if there is no such call, or that time has passed.
+    /// An earlier call with an unknown outcome may still take effect for some time. Returns the
+    /// monotonic time at which that risk ends. Returns `None` if there was no such call, or if that
+    /// time has passed.
     fn doubt_ends_ms(&self, moment: Moment) -> Option<u64> {
         let until_ms = self.job.doubt_until_ms?;
         let left_ms = until_ms.checked_sub(moment.ledger_ms)?;

@@ -6,8 +6,8 @@ const BURST_PART: u32 = 6;
 /// The number of token units that one call costs. With this unit, a rate of one call per minute
 /// refills one unit per millisecond.
 const CALL: u64 = 60_000;
-/// The upper bound of the pause after the first throttling response. It doubles with each
-/// consecutive one.
+/// The longest pause after the first throttling response. This limit doubles with each consecutive
+/// throttling response.
 const STOP_FIRST_MS: u64 = 1_000;
 /// The longest pause after repeated throttling responses.
 const STOP_MAX_MS: u64 = 60_000;
@@ -16,7 +16,7 @@ const RECOVERY_MS: u64 = 120_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct Bucket {
-    /// The full refill rate in calls per minute, which excludes the burst.
+    /// The normal refill rate, in calls per minute. It is the action's limit minus the burst size.
     whole: u64,
     /// The current refill rate, in thousandths of a call per minute.
     rate: u64,
@@ -75,8 +75,8 @@ impl Bucket {
         self.tokens = 0;
         let most_ms = (STOP_FIRST_MS << self.throttled_in_a_row.min(6)).min(STOP_MAX_MS);
         self.throttled_in_a_row = self.throttled_in_a_row.saturating_add(1);
-        // Pause for a jittered time of at least a quarter of the maximum. An immediate retry would
-        // just be throttled again.
+        // Pause for a pseudo-random time between a quarter of `most_ms` and all of it. The pause is
+        // never close to zero, because an immediate retry would just be throttled again.
         self.stopped_until_ms = now_ms + most_ms / 4 + spread % (most_ms * 3 / 4);
     }
 

@@ -9,23 +9,23 @@ use std::collections::VecDeque;
 const WINDOW_MS: u64 = 30_000;
 /// The minimum number of calls in the window before their failure rate is used.
 const ENOUGH: usize = 10;
-/// The failure rate, in percent, from which no more addresses or ENIs are released.
+/// When this percentage of calls or more fails, Berth stops releasing addresses and ENIs.
 const CAREFUL_FROM: usize = 50;
-/// The failure rate, in percent, from which only occasional probe calls are sent.
+/// When this percentage of calls or more fails, Berth sends only occasional probe calls.
 const CACHED_ONLY_FROM: usize = 90;
 /// The failure rate, in percent, below which the level returns from `Careful` to `Normal`.
 const NORMAL_BELOW: usize = 20;
 /// The number of consecutive answers after which the level returns from `CachedOnly` to `Careful`.
 const ANSWERS_IN_A_ROW: u32 = 3;
 
-/// How far Berth restricts its calls because the cloud API is failing.
+/// How strictly Berth limits its own calls in response to failures of the cloud API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Level {
     /// All calls are sent.
     #[default]
     Normal,
     /// Addresses are still assigned and moved, but none are released. While the cloud is
-    /// unreliable, spare addresses are worth more than they cost.
+    /// unreliable, a released address may be hard to get back, so spare ones are kept.
     Careful,
     /// Pods get only pre-allocated addresses. An occasional call probes whether the cloud has
     /// recovered.

@@ -32,8 +32,8 @@ impl Limits {
 }
 
 impl Default for Limits {
-    /// Returns the default limits of an Alibaba Cloud account, as Terway uses them
-    /// (`ratelimit.go`).
+    /// Returns the default limits of an Alibaba Cloud account. The values are taken from
+    /// `ratelimit.go` in Terway, Alibaba Cloud's own CNI plugin.
     fn default() -> Self {
         let named = [
             (Action::DescribeNetworkInterfaces, 800),
@@ -50,8 +50,9 @@ impl Default for Limits {
     }
 }
 
-/// Parses limits such as "percent=50,AssignIpv6Addresses=800". A named action gets the given calls
-/// per minute, and all others get `percent` of their defaults.
+/// Parses limits such as "percent=50,AssignIpv6Addresses=800". An action that is named gets the
+/// given number of calls per minute. All other actions get `percent` percent of their default
+/// limits.
 impl FromStr for Limits {
     type Err = String;
 

@@ -57,9 +57,9 @@ impl Conductor {
     fn failed(&mut self, error: Error, moment: Moment) {
         let creates_own_class = self.setting.has_own_class && self.job.step == Step::Create;
         let meaning = match error.cause {
-            // Treat this as a final rejection, because the credentials may lack permission for just
-            // this vSwitch or these security groups. Retrying would keep an ENI slot from the
-            // node's other pods.
+            // The credentials may lack permission for just this vSwitch or these security groups,
+            // so treat the error as final. If the job kept retrying, it would occupy an ENI slot
+            // that the node's other pods need.
             CloudCause::Forbidden if creates_own_class => Meaning::Refused(Cause::Other),
             cause => refusal::meaning(cause),
         };
@@ -71,9 +71,9 @@ impl Conductor {
                 self.stage = Stage::ToReport(Report::Unknown);
             }
             Meaning::Refused(cause) => {
-                // Query the cloud before reporting the rejection if an earlier call may have
-                // succeeded, because its effect would otherwise be lost. A query needs no more than
-                // a list call.
+                // If an earlier call may have succeeded, query the cloud before reporting the
+                // rejection. Otherwise the effect of that call would go unnoticed. The query is
+                // cheap: it is just a list call.
                 self.stage = match cause {
                     Cause::AddressTaken => Stage::ToLook(Why::WhoHasThem),
                     Cause::WrongState => Stage::ToLook(Why::Refused(cause)),

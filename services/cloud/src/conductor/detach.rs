@@ -1,5 +1,5 @@
-//! Detects a detach that never finishes. For that case, the API reference advises repeating the
-//! call, and then restarting the instance.
+//! Detects a detach that never finishes. The API reference advises first repeating the call in that
+//! case, and then restarting the instance.
 
 use super::{Conductor, PATIENCE_MS};
 use crate::id::InstanceId;

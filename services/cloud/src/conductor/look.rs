@@ -155,14 +155,15 @@ impl Conductor {
         let any = |addresses: &[IpAddr]| addresses.iter().any(|at| has(eni, *at));
         match (any(&self.job.addresses), any(&self.of_step())) {
             (false, _) => Shown::Gone,
-            // An earlier call has unassigned this IP family's addresses, but the other family's
-            // remain. Report this step as done. The job's final query checks both families.
+            // An earlier call has already unassigned the addresses of this step's IP family, but
+            // those of the other family remain. Report this step as done. The job's final query
+            // checks both families.
             (true, false) => Shown::Done(Report::Accepted),
             (true, true) => Shown::Not,
         }
     }
 
-    /// Returns those of the current step's addresses that are on the ENI.
+    /// Returns the addresses of the current step that are on the ENI.
     pub(super) fn on_it(&self, eni: &Eni) -> Vec<IpAddr> {
         let asked = self.of_step().into_iter();
         asked.filter(|at| has(eni, *at)).collect()

@@ -13,8 +13,8 @@ pub const TAG_CLUSTER: &str = "berth-cluster";
 pub const TAG_ENI: &str = "berth-eni";
 /// The tag with the ID of the cloud job that created the ENI.
 pub const TAG_JOB: &str = "berth-job";
-/// The tag with the job's nonce. It distinguishes the job from one with the same ID in an earlier
-/// cluster of the same name.
+/// The tag with the job's nonce. An earlier cluster with the same name may have had a job with the
+/// same ID, and the nonce tells the two apart.
 const TAG_NONCE: &str = "berth-nonce";
 
 /// Returns the tags that every ENI of this Berth cluster has.

@@ -30,8 +30,8 @@ impl Conductor {
                 addresses: self.ipv6(),
                 token: self.token(),
             },
-            // Unassign only the addresses that are still on the ENI, because the cloud rejects the
-            // whole call if one of them is not.
+            // Unassign only the addresses that are still on the ENI. If any listed address is
+            // missing from the ENI, the cloud rejects the whole call.
             Step::UnassignIpv4 => Call::UnassignPrivateIpAddresses {
                 eni,
                 addresses: self.still_there(self.ipv4()),
@@ -88,9 +88,10 @@ impl Conductor {
         })
     }
 
-    /// Returns the ID of the trunk ENI to attach a member to. If the node has no trunk, returns an
-    /// invalid ID so that the cloud rejects the call. Omitting the trunk would attach the member
-    /// directly, and use up one of the instance's slots.
+    /// Returns the ID of the trunk ENI to which a member ENI is attached. If the node has no trunk,
+    /// this deliberately returns an invalid ID, so that the cloud rejects the call. Without any
+    /// trunk ID, the cloud would attach the member directly, which would use up one of the
+    /// instance's ENI slots.
     fn trunk(&self) -> EniId {
         let trunk = self.setting.trunk.clone();
         trunk.unwrap_or_else(|| EniId::new("eni-none").expect("a name")) // fixed text
@@ -111,8 +112,8 @@ impl Conductor {
         InstanceId::new(from.instance.as_str())
     }
 
-    /// Returns the cloud's ID of the job's ENI. The ledger has that ID in every step except the
-    /// ENI's creation, where a dummy ID is returned.
+    /// Returns the cloud's ID of the job's ENI. While the ENI is still being created, the ledger
+    /// has no ID for it, and a dummy ID is returned.
     pub(super) fn cloud_eni(&self) -> EniId {
         let id = self.eni.id.as_ref().and_then(|id| EniId::new(id.as_str()));
         id.unwrap_or_else(|| EniId::new("eni-none").expect("a name")) // fixed text

@@ -8,8 +8,7 @@ use std::net::IpAddr;
 /// How a cloud job should treat an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
-    /// The call had no effect, and the error is not caused by the call itself. The call is retried
-    /// later.
+    /// The call had no effect, but nothing was wrong with the call itself. It is retried later.
     Passing,
     /// It is unknown whether the call took effect.
     Unknown,
@@ -19,8 +18,8 @@ pub(super) enum Meaning {
 
 pub(super) fn meaning(cause: Cause) -> Meaning {
     match cause {
-        // Wrong credentials or a wrong clock are retried too. An administrator must fix them, and
-        // they are no reason to abandon the job.
+        // Also retry if the credentials or the clock are wrong. An administrator must fix these
+        // problems, but they are no reason to abandon the job.
         Cause::NotSent
         | Cause::Throttled
         | Cause::Conflict

@@ -65,8 +65,8 @@ impl Conductor {
             Why::BeforeACall if self.job.step == Step::Create && self.is_leaving() => {
                 Stage::ToReport(refusal::report(Cause::Other, Vec::new()))
             }
-            // Only some addresses were assigned. Wait until the earlier call can no longer take
-            // effect, because only then is it known whether the rest will follow.
+            // Only some of the addresses were assigned. The earlier call may still add the rest, so
+            // wait until it is too old to take effect.
             Why::BeforeACall if self.is_short && self.doubt_ends_ms(moment).is_some() => {
                 Stage::Resting(moment.now_ms + REST_MAX_MS)
             }
@@ -86,8 +86,8 @@ impl Conductor {
         }
     }
 
-    /// Returns the report for a rejected call. If an earlier call did assign some of the addresses,
-    /// it reports those instead of the rejection.
+    /// Builds the report for a rejected call. An earlier call may have assigned some of the
+    /// addresses. If so, those addresses are reported instead of the rejection.
     fn refused(&self, own: Option<&Eni>, cause: Cause, foreign: Vec<IpAddr>) -> Stage {
         let assigns = matches!(self.job.step, Step::AssignIpv4 | Step::AssignIpv6);
         let there = own.filter(|_| assigns).map(|eni| self.on_it(eni));
@@ -97,7 +97,7 @@ impl Conductor {
         })
     }
 
-    /// Returns those of the step's addresses that other ENIs have.
+    /// Returns the addresses of the current step that are in use on other ENIs.
     fn others(&self, enis: &[Eni]) -> Vec<IpAddr> {
         let own = self.own(enis).map(|own| &own.id);
         let others = || enis.iter().filter(|eni| Some(&eni.id) != own);
@@ -106,8 +106,9 @@ impl Conductor {
         taken.collect()
     }
 
-    /// Describes the resource that has taken the address of the job's claim. Returns `None` if the
-    /// job has no claim, or if one of this cluster's own ENIs still has the address.
+    /// Describes the cloud resource that has taken the static address which this job tried to
+    /// assign. Returns `None` if the job is not for a claim, or if the address is still on one of
+    /// this cluster's own ENIs.
     fn owner(&self, enis: &[Eni]) -> Option<Owner> {
         self.job.claim?;
         let (own, asked) = (self.own(enis).map(|own| &own.id), self.of_step());

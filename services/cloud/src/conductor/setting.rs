@@ -4,8 +4,9 @@
 use crate::eni::Tags;
 use crate::id::{CloudVSwitchId, EniId, InstanceId};
 
-/// The instance ID that is used if a removed node's instance is no longer known. The cloud rejects
-/// calls with it, and a query then shows where the ENI is attached.
+/// A placeholder instance ID, for a job whose node was removed and whose instance is no longer
+/// known. The cloud rejects calls with this ID. The job then runs a query, which shows where the
+/// ENI is attached.
 pub const UNKNOWN_INSTANCE: &str = "i-unknown";
 
 /// The cloud resources and settings that a job's calls refer to.
@@ -27,7 +28,8 @@ pub struct Setting {
     /// True if a new ENI must not be deleted together with its instance, because it has or may get
     /// a claim's address.
     pub outlives: bool,
-    /// True if the ENI's row dates from before a recovery, and so may be out of date. The ENI is
-    /// then queried before every call that detaches, unassigns or deletes.
+    /// True if the ENI's row in the ledger is older than the last recovery, and so may be out of
+    /// date. The ENI is then queried before every call that detaches it, deletes it, or unassigns
+    /// its addresses.
     pub is_inherited: bool,
 }
