@@ -18,12 +18,10 @@ use super::{is_ready, node_of};
 /// is `new` on the pod that creates the cluster, and afterwards `existing` on all pods. During a
 /// rebuild, the pod of the rebuilding server gets the instructions for the rebuild instead.
 const CLUSTER_STATE: &str = "berth.io/initial-cluster-state";
-/// A label that the operator sets on the servers' pods while there are fewer than three voters. It
-/// has two values:
-/// - `true` exempts the pod from the disruption budgets, and from the admission policy that guards
-///   rollouts.
-/// - `holds-vote` blocks the pod's eviction through a separate budget, until its vote has moved to
-///   another server.
+/// A label that the operator sets on the servers' pods while there are fewer than three voters. The
+/// value `true` exempts the pod from the disruption budgets, and from the admission policy that
+/// guards rollouts. The value `holds-vote` blocks the pod's eviction until its vote has moved to
+/// another server.
 const NO_REDUNDANCY: &str = "berth.io/no-redundancy";
 /// The annotations that stop autoscalers from removing a pod's node. They are set on the server
 /// that is the only voter, because its node may have the only copy of the data. Unlike a disruption
