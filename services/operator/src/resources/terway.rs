@@ -15,10 +15,8 @@ use crate::failure::Failure;
 /// uid and generation. The operator never overwrites an object without this label.
 const COPY_OF: &str = "berth.io/terway";
 /// A label on each PodNetworking that the operator has copied from Terway. It holds the uid of
-/// Terway's CRD.
-///
-/// A copy is deleted with its original only while that same CRD exists. So the copies survive if
-/// Terway is removed, even if its CRD is later installed again with no objects.
+/// Terway's CRD. A copy is deleted with its original only while that same CRD exists. So the copies
+/// survive if Terway is removed, even if its CRD is later installed again with no objects.
 const DEFINITION: &str = "berth.io/terway-definition";
 
 /// Runs forever, keeping Berth's copies of Terway's PodNetworkings in sync with the originals.
