@@ -16,8 +16,9 @@ use berth_conventions::input::length_of_time;
 use super::authority::Identity;
 use super::secrets::{Data, identity, keep, set};
 
-/// The annotation that starts a rotation of Berth's certificate authorities. A user sets it on
-/// their Secret. The value is the time to wait after each step of the rotation, such as "10m".
+/// The annotation that starts a rotation of Berth's certificate authorities (CAs). Set it on the
+/// Secret that holds the CAs. The value is the time to wait after each step of the rotation, such
+/// as "10m".
 pub const ANNOTATION: &str = "berth.io/rotate";
 /// The names of the two CAs in the Secret: one for client connections, and one for connections
 /// between servers.
