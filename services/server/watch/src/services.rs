@@ -36,9 +36,9 @@ pub struct Watcher {
 
 struct Reader {
     logs: ServiceLogs,
-    /// How far this node has read two change logs: the cluster's log of Services, and the node's
-    /// own log of pods that opt out of Berth's Service handling. `None` if the node needs a
-    /// snapshot.
+    /// How far this node has read two change logs, or `None` if it needs a snapshot. The first log
+    /// has the cluster's Services. The second has the node's pods that opt out of having Service
+    /// addresses translated in their sockets.
     positions: Option<(u64, u64)>,
     is_synced: bool,
     /// True if an operator was connected when the node was last updated.
@@ -129,8 +129,8 @@ impl Reader {
 
     /// Waits until there may be something to send. Returns `None` if the logs have been closed.
     ///
-    /// Normally waits for the pause after the last update to end. If a pod opts out of Berth's
-    /// Service handling, returns at once, because that pod is about to start.
+    /// Normally waits for the pause after the last update to end. Returns at once if a pod opts out
+    /// of the translation of Service addresses, because that pod is about to start.
     async fn changed(&mut self) -> Option<()> {
         if !self.is_synced {
             return Some(());
