@@ -1,6 +1,6 @@
-//! Supports running Berth beside another pod network, and migrating between the two. It compares
-//! the network that each pod is on with the one that the Helm value `network.beside` chooses for
-//! it.
+//! Supports running Berth beside another pod network, and migrating pods between the two. The Helm
+//! value `network.beside` chooses a network for each pod. This module compares that choice with the
+//! network that the pod is really on.
 
 #[cfg(test)]
 mod tests;
@@ -18,8 +18,8 @@ use berthd_leader::Backend;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 
-/// The maximum age of the operator's report for judging the migration's progress. An older report
-/// may lack a pod that still needs the plugin which is about to be removed.
+/// The migration's progress is only judged if the operator's report is at most this old. An older
+/// report may miss a pod that still needs the plugin which the user is about to remove.
 const CURRENT_MS: u64 = 30_000;
 /// The maximum number of pods, and of namespaces, listed as still needing a restart.
 const LISTED_MAX: usize = 1_000;
@@ -46,9 +46,10 @@ pub(crate) fn has_allocation(ledger: &Ledger, pod: &NamedPod) -> bool {
     rows.iter().any(|row| row.pod.uid.as_str() == pod.fact.uid)
 }
 
-/// Returns true if the pod's address comes from another network plugin. That includes an address
-/// inside Berth's subnets that the audit has blocked, because an earlier plugin may have used the
-/// same subnet.
+/// Returns true if the pod's address comes from another network plugin.
+///
+/// That is normally an address outside Berth's subnets. But an earlier plugin may have used the
+/// same subnet, so it can also be an address that Berth found in use and has blocked.
 fn is_foreign(ledger: &Ledger, pod: &NamedPod) -> bool {
     let is_withheld = |address| ledger.address_state(address) == Some(AddressState::Foreign);
     pod.fact.addresses.first().is_some_and(|address| {
@@ -56,8 +57,9 @@ fn is_foreign(ledger: &Ledger, pod: &NamedPod) -> bool {
     })
 }
 
-/// Returns a cheap filter that accepts at least all pods of other networks. It only looks up
-/// allocations if the audit has blocked some address, which is rare.
+/// Returns a cheap filter that accepts every pod of another network plugin, and possibly some
+/// others. The filter only has to look up allocations if some address in Berth's subnets is in use
+/// by others, which is rare.
 pub(crate) fn may_be_foreign(ledger: &Ledger) -> impl Fn(&PodFact) -> bool {
     let mut counts = ledger.vswitches().filter_map(|row| ledger.counts(row.id));
     let withholds = counts.any(|all| all.families().any(|(_, one)| one.foreign > 0));
@@ -80,8 +82,8 @@ pub(crate) fn blocked_nodes(ledger: &Ledger, backend: &Backend) -> BTreeSet<Stri
     blocked.map(|node| node.name.to_string()).collect()
 }
 
-/// Returns the finding for a pod that runs on another plugin's network, or `None` if it does not,
-/// or is supposed to.
+/// Returns the finding for a pod that runs on another plugin's network although it should not.
+/// Returns `None` for any other pod.
 pub(crate) fn finding(
     ledger: &Ledger,
     facts: &Facts,
@@ -130,8 +132,8 @@ fn misplaced(
     blocked: &BTreeSet<String>,
 ) -> Option<(Reason, String)> {
     let ranges = || beside.cidrs.iter().flat_map(|text| text.parse::<IpNet>());
-    // Find an address of the pod that the setting's CIDRs do not cover. IP families that Berth does
-    // not use are ignored, because no traffic flows between the networks in them.
+    // Look for an address of the pod that is missing from `network.beside.cidrs`. Ignore IP
+    // families that Berth does not use, because its pods cannot talk to such addresses anyway.
     let subnets = || ledger.vswitches().flat_map(|row| row.subnets());
     let unnamed = pod.fact.addresses.iter().find(|address| {
         !ranges().any(|range| range.contains(*address))
@@ -146,8 +148,8 @@ fn misplaced(
     }
     let request = request(ledger, facts, pod);
     if is_chosen(beside, pod) {
-        // While all pods are being migrated, do not report each ordinary pod. They are only counted
-        // in the migration's status.
+        // When all pods are being migrated, don't report each ordinary pod that has not moved yet.
+        // Those are only counted in the migration's status.
         return (beside.serve == Serve::Chosen || request.is_some()).then(|| {
             (
                 Reason::PodNotMoved,
@@ -181,7 +183,8 @@ fn misplaced(
 /// Describes the annotation, claim, template or rule through which this pod requests an address
 /// from Berth, if there is one.
 fn request(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> Option<String> {
-    // If the pod already has an allocation, a secondary interface may have satisfied its request.
+    // If the pod has an allocation from Berth, it may have got what it requests on a secondary
+    // interface.
     if has_allocation(ledger, pod) {
         return None;
     }
@@ -198,8 +201,10 @@ fn request(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> Option<String> {
     Some(format!("PodNetworking {}", rule.name))
 }
 
-/// Returns advice on how to move the pod to Berth's network. If its node is in `blocked`, that must
-/// be fixed first, because a new pod there would get the other network again.
+/// Returns advice on how to move the pod to Berth's network.
+///
+/// `blocked` lists the nodes on which new pods still get the other network. If the pod's node is
+/// among them, re-creating the pod would not help, so the advice is to fix the node first.
 fn how_to_move(pod: &NamedPod, blocked: &BTreeSet<String>) -> String {
     let node = &pod.fact.node;
     if blocked.contains(node) {
@@ -307,8 +312,8 @@ fn status(ledger: &Ledger, facts: &Facts, cluster: &ClusterName, beside: &Beside
         Serve::Chosen => Some("keep both networks, or set the Helm value network.beside.serve=all to move every pod".into()),
         Serve::None => (berth_pods > 0).then(|| "wait until the last pods with an address from Berth have ended".into()),
         Serve::All if other_pods > 0 => Some("wait until the other network's last pods have ended".into()),
-        // Also wait for pods that show no address yet. If the image is large, a sandbox has its
-        // address long before the pod's status shows it.
+        // Also wait for pods that show no address yet, since they may be on the other network.
+        // While a large image is pulled, a pod has its address long before its status shows it.
         Serve::All => starting.first().map(|(namespace, name)| {
             format!("wait until pod {namespace}/{name} shows its address, or delete it; it may be on the other network")
         }).or_else(|| unserved_node(ledger, facts, cluster)),

@@ -107,8 +107,8 @@ async fn changed_in_cloud(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
 fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let facts = backend.reads.facts();
     let of_node = |name: &str, reason, message| Finding::new(reason, Subject::node(name), message);
-    // Report an unknown node only if the operator has reported since it was refused. The Node of a
-    // new machine may simply not have been reported yet.
+    // Report a node as unknown only if the operator has sent a report since the node was refused.
+    // Until then, a new machine's Node object may simply not have been reported yet.
     let refused = facts.refused_nodes().into_iter().filter(|(_, wait)| {
         wait.reason != Some(Reason::UnknownNode) || !facts.any_predate(wait.since_ms)
     });
@@ -128,8 +128,8 @@ fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
             of_node(node.name.as_str(), Reason::EniMissing, message).about(eni)
         })
     });
-    // Do not report unresponsive agents until the operator has reported to this leader, because it
-    // is not known yet which nodes are being removed.
+    // Don't report unresponsive agents until the operator has reported to this leader. Without that
+    // report, we don't know which nodes are being removed on purpose.
     let silent = carrying_nodes(ledger).filter(|node| {
         backend.sessions.is_agent_silent(ledger, node.id) && !backend.sessions.awaits_operator()
     });

@@ -5,8 +5,9 @@ use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
 use berthd_facts::Facts;
 
-/// Returns the findings that the operators have reported. Unknown reasons from a newer operator are
-/// left out, because they would count as errors during an upgrade.
+/// Returns the findings that the operators have reported. A newer operator may report reasons that
+/// this server does not know. Those are left out, because they would count as errors during an
+/// upgrade.
 pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
     for cluster in facts.clusters_with_source() {

@@ -80,9 +80,10 @@ impl Surroundings {
         self.lans.contains(&network)
     }
 
-    /// Returns the overlaps between the vSwitch and what the cluster already uses. `names_gateway`
-    /// is true if the user gave an explicit gateway, which suggests that the vSwitch describes an
-    /// existing LAN for a secondary network.
+    /// Returns the overlaps between the vSwitch and the addresses that the cluster already uses.
+    ///
+    /// `names_gateway` is true if the user gave an explicit gateway. That suggests that the vSwitch
+    /// describes an existing LAN, for use as a secondary network.
     pub fn overlaps(&self, ledger: &Ledger, row: &VSwitch, names_gateway: bool) -> Vec<Overlap> {
         let mut found = Vec::new();
         if !is_for_pod_network(row) {
@@ -134,8 +135,8 @@ impl Surroundings {
             }
             let is_on_link =
                 is_in_lan || self.shares_link || row.outside.announce == Announce::Link;
-            // Accept hosts inside the subnet if another plugin may be using it, because that
-            // plugin's configuration can limit its pods to a part of the LAN.
+            // Allow nodes and other hosts inside the subnet if it may be used through another CNI
+            // plugin. That plugin's configuration can limit the pods to a part of the LAN.
             let is_others = self.shares_link && !is_around_lan
                 || is_in_lan && may_be_secondary && names_gateway;
             for (&host, node) in self.hosts.range(subnet.network()..=subnet.broadcast()) {
@@ -161,9 +162,9 @@ impl Surroundings {
     }
 }
 
-/// Returns true if the vSwitch may serve the cluster's main pod network. That excludes cloud
-/// vSwitches, which the cloud routes, and those created from the CNI configuration of a secondary
-/// network.
+/// Returns true if the vSwitch may serve the cluster's main pod network, as routed by Berth.
+/// Returns false for cloud vSwitches, which the cloud routes. Also returns false for vSwitches that
+/// were created from a secondary network's CNI configuration.
 fn is_for_pod_network(row: &VSwitch) -> bool {
     row.kind == NetworkKind::Routed && !row.zone.is_load_test() && !row.is_managed()
 }

@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long a pod's sandbox must keep failing before that is reported. The kubelet has retried at
 /// least once by then.
 const FAILS_FOR_MS: u64 = 20_000;
-/// If the servers refused a pod's ADD within this time, that refusal is taken as the cause of its
-/// sandbox failures, which are then not reported separately.
+/// If the servers refused a pod's ADD at most this long ago, that refusal explains why its sandbox
+/// fails. The failure is then not reported a second time.
 const EXPLAINS_FOR_MS: u64 = 120_000;
 
 /// Returns the findings about each cluster's pod network. `blocked` must be the result of
@@ -37,8 +37,8 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts, blocked: &BTreeSet<String
         for row in ledger.vswitches().filter(|row| !row.zone.is_load_test()) {
             let counts = ledger.counts(row.id).unwrap_or_default();
             let overlap = surroundings.overlaps(ledger, row, true).into_iter().next();
-            // Do not report overlaps for an announced vSwitch, because the audit detects the other
-            // hosts in its range.
+            // Don't report overlaps if the vSwitch is announced to the outside network. Other hosts
+            // in its range are then detected by the audit.
             if let Some(overlap) = overlap.filter(|_| !row.outside.is_announced()) {
                 let message = format!("vSwitch {}: {}", row.name, overlap.message);
                 found.push(Finding::new(
@@ -159,17 +159,17 @@ fn setup_failed(
     beside: Option<&Beside>,
     pod: &NamedPod,
 ) -> Option<Finding> {
-    // For a pod of the other plugin, require the failure to repeat. There is no allocation in the
-    // ledger that would show that a later attempt has succeeded.
+    // For a pod of the other network plugin, only report a failure that repeats. Such a pod gets no
+    // allocation in the ledger, so we cannot see whether a later attempt has succeeded.
     let must_repeat = beside.is_some_and(|beside| !moving::is_chosen(beside, pod));
     let failure = facts.sandbox_failure(pod, FAILS_FOR_MS, must_repeat)?;
     let place = ClaimName::of_pod(pod.cluster.clone(), pod.namespace.clone(), pod.name.clone());
     let is_refused = facts
         .waits(&place)
         .is_some_and(|(_, ago_ms)| ago_ms < EXPLAINS_FOR_MS);
-    // A pod with an allocation has recovered, even if its status shows no address while it pulls
-    // its image. The exception is a missing later plugin, where the failed sandbox keeps its
-    // allocation.
+    // If the pod has an allocation, a later attempt has succeeded, even if its status shows no
+    // address while it pulls its image. The exception is when a later plugin in the CNI chain is
+    // missing, because the failed sandbox then keeps its allocation.
     let has_recovered = has_allocation(ledger, pod) && !failure.contains("failed to find plugin");
     let node = &pod.fact.node;
     if is_refused || has_recovered || facts.departure(ledger, node).is_some() {

@@ -11,8 +11,9 @@ use berthd_facts::Facts;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The maximum number of other nodes that a node probes, so that they fit into one round of probes.
-/// Each node takes those that follow its own name, so that every node is probed by some other.
+/// The maximum number of other nodes that a node probes, chosen so that they fit into one round of
+/// probes. Each node probes the nodes whose names sort after its own, so every node is probed by
+/// some other node.
 const PEERS_MAX: usize = 64;
 
 /// Returns the Ready nodes that can run an agent in this node's Kubernetes cluster, or `None` if no
@@ -26,8 +27,11 @@ pub fn ready_nodes(facts: &Facts, node: &NodeName) -> Option<BTreeSet<NodeName>>
     })
 }
 
-/// Returns the reason to hold back the first pod in these vSwitches, if another node reports that
-/// its current plugin uses the same subnet. That pod would make all nodes divert the other plugin's
+/// Checks whether it is safe to start the first pod in these vSwitches, and returns the reason if
+/// it is not.
+///
+/// It is unsafe if another node reports that its current network plugin uses the same subnet. Once
+/// a pod exists, all nodes route that subnet through Berth, which would divert the other plugin's
 /// packets.
 pub fn overlap_elsewhere(
     ledger: &Ledger,
@@ -75,8 +79,8 @@ pub fn checks(
         return None;
     }
     let has_agent = |row: &Node| row.endpoint.is_some() && ledger.open_session(row.id).is_some();
-    // Only probe nodes in the same zone, or nodes with a tunnel. Any other node is behind a router,
-    // which a probe cannot cross.
+    // Only probe nodes that are in the same zone or have a VXLAN tunnel. Any other node is behind a
+    // router, which a probe cannot cross.
     let can_be_probed = |row: &Node| {
         row.zone == own.zone
             || row

@@ -20,8 +20,8 @@ pub(super) struct Running<'a> {
     pub rows: &'a [Arc<Allocation>],
 }
 
-/// Counts, for each claim template, the slots that no pod has and that no starting pod is about to
-/// take.
+/// Counts the free slots (static addresses) of each claim template. A slot is not free if a pod has
+/// it, or if a starting pod is about to take it.
 pub(super) struct FreeSlots<'a> {
     ledger: &'a Ledger,
     facts: &'a Facts,
@@ -38,9 +38,11 @@ pub(super) fn rows(ledger: &Ledger, pod: &NamedPod) -> Vec<Arc<Allocation>> {
     rows
 }
 
-/// Returns the pod if it has finished starting and can be compared with its request. Returns `None`
-/// if it may still get more interfaces, or if the operator stopped reporting before the pod's last
-/// ADD.
+/// Returns the pod if it has finished starting, so that its addresses can be compared with what it
+/// requests.
+///
+/// Returns `None` if the pod may still get more interfaces. Also returns `None` if our data about
+/// the pod may be outdated, because the operator stopped reporting before the pod's last ADD.
 pub(super) fn started(facts: &Facts, named: &NamedPod, rows: &[Arc<Allocation>]) -> Option<Pod> {
     let bound_wall_ms = rows.iter().map(|row| row.bound_wall_ms).max()?;
     let pod = Pod::reported(named.clone(), facts);
@@ -75,9 +77,11 @@ impl Running<'_> {
         AddressRequest::of(pod, &interface, ledger)
     }
 
-    /// Returns the interface's request including the annotations of other IPAM plugins, so that
-    /// these are either satisfied or reported. They are left out if they could hide that Berth's
-    /// own annotations request a missing claim.
+    /// Returns what the pod requests for this interface, including through the annotations of other
+    /// IPAM plugins. Such annotations are then reported if they had no effect.
+    ///
+    /// They are left out if Berth's own annotations ask for a claim that the interface lacks,
+    /// because they could hide that problem.
     pub fn full_request(&self, ledger: &Ledger, pod: &Pod) -> AddressRequest {
         let own = self.request(ledger, pod, false);
         let lacks_claim = self.row.claim.is_none() && own.claim.get().is_some();
@@ -118,9 +122,11 @@ impl Running<'_> {
 }
 
 impl Placement for Running<'_> {
-    /// Decides whether a request that names no interface applies to this one. It applies to the
-    /// interface that already has the address, or else to one in the requested vSwitch, or else to
-    /// the pod's first interface.
+    /// Decides whether a request that names no interface applies to this interface. The request
+    /// applies to the first of these that exists:
+    /// - the interface that already has the requested address,
+    /// - an interface in the requested vSwitch,
+    /// - the pod's first interface.
     fn fit(
         &self,
         vswitch: Option<&VSwitch>,

@@ -23,7 +23,8 @@ struct PodAddress<'a> {
 
 impl OutsideView<'_> {
     /// Returns sentences that explain how outside hosts see and reach each of the pod's addresses.
-    /// Every sentence must contain its address, because the console selects them by it.
+    /// Every sentence must contain the address that it is about, because the console picks the
+    /// sentences for an address by searching for it.
     pub fn explain(&self, pod: &ClaimName) -> Vec<String> {
         let ledger = self.ledger;
         let rows = pod

@@ -43,8 +43,8 @@ impl OutsideView<'_> {
             .chain(of_nodes)
     }
 
-    /// Reports a vSwitch that is set to be announced by BGP although no peer or route table would
-    /// get its routes. This is reported even before the vSwitch has a pod.
+    /// Reports a vSwitch that is set to be announced by BGP, although no BGP peer or route table
+    /// would receive its routes. This is reported even before the vSwitch has a pod.
     fn not_configured(&self, vswitch: &VSwitch) -> Option<Finding> {
         let has_no_table = |node| match self.report(node) {
             Ok(report) => report.route_table == 0,
@@ -83,8 +83,11 @@ impl OutsideView<'_> {
         ))
     }
 
-    /// Returns true if the node is expected to connect to this BGP peer. A node only learns about
-    /// peers from the network stream, which it only watches if Berth forwards its pods' packets.
+    /// Returns true if the node is expected to connect to this BGP peer.
+    ///
+    /// A node only learns about its peers from the leader's network stream. It only watches that
+    /// stream if Berth forwards its pods' packets, which is not the case if Berth is just its IPAM
+    /// plugin.
     fn should_connect(&self, node: &Node, peer: &BgpPeer) -> bool {
         node.endpoint.is_some()
             || self
@@ -135,8 +138,8 @@ impl OutsideView<'_> {
         ))
     }
 
-    /// Reports a node's BGP session that has failed or is overdue. Nothing is reported here for an
-    /// unresponsive agent, which has its own finding.
+    /// Reports a node's BGP session that has failed, or is taking too long to come up. Reports
+    /// nothing if the node's agent is unresponsive, because that has its own finding.
     fn session_down(&self, node: &Node, peer: &BgpPeer) -> Option<Finding> {
         let reported = self
             .report(node)
@@ -158,8 +161,8 @@ impl OutsideView<'_> {
         })
     }
 
-    /// Reports why the outside settings of a vSwitch do not work for this node's pods. Returns at
-    /// most one finding for each vSwitch.
+    /// Reports why a vSwitch's settings for masquerading or announcements do not work for this
+    /// node's pods. Returns at most one finding for each vSwitch.
     fn of_pods(&self, node: &Node) -> Vec<Finding> {
         let session = self.ledger.open_session(node.id);
         let is_gone = |row: &Allocation| {

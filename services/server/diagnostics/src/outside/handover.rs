@@ -1,6 +1,7 @@
-//! Reports BGP configurations in which routers cannot follow a static address to its new node.
-//! Berth gives the newer route a lower MED (multi-exit discriminator), but routers only compare
-//! that in some configurations.
+//! Reports BGP configurations in which routers are slow to follow a static address to its new node.
+//!
+//! Berth gives the route from the new node a lower MED (multi-exit discriminator), so that routers
+//! prefer it. But routers only compare MEDs in some configurations.
 
 use super::{OutsideView, listed};
 use crate::finding::{Finding, Subject};
@@ -15,8 +16,8 @@ const RESTART_TIME_S: u16 = 300;
 /// reported as an error.
 const SHORT_HOLD_TIME_S: u16 = 9;
 
-/// The BGP topology for one vSwitch. For each node that its addresses can move to, it lists the
-/// peers that get that node's routes.
+/// The BGP topology of one vSwitch. It has one entry for each node that can use the vSwitch's
+/// addresses. The entry lists the BGP peers that get the node's routes.
 struct Fabric<'a>(Vec<Vec<&'a BgpPeer>>);
 
 impl OutsideView<'_> {
@@ -54,16 +55,19 @@ impl Fabric<'_> {
         self.0.iter().flatten().copied()
     }
 
-    /// Returns, for each node, the set of AS numbers that `asn` selects from its peers.
+    /// Returns one set of AS numbers for each node, by calling `asn` on each of the node's peers.
     fn ases(&self, asn: fn(&BgpPeer) -> u32) -> impl Iterator<Item = BTreeSet<u32>> {
         self.0
             .iter()
             .map(move |own| own.iter().map(|peer| asn(peer)).collect())
     }
 
-    /// Returns a warning if the nodes are in different ASes, because routers only compare MEDs
-    /// within one AS. A node may use a different AS for each router, as long as every router sees
-    /// all nodes in the same one.
+    /// Returns a warning if the nodes are in different autonomous systems (ASes). Routers only
+    /// compare the MEDs of routes from the same AS, so they could not tell which node has a moved
+    /// address.
+    ///
+    /// A node may use a different AS for each router, as long as each router sees all nodes in the
+    /// same AS.
     fn several_ases(&self) -> Option<String> {
         let common = self
             .ases(|peer| peer.my_asn)
@@ -82,8 +86,11 @@ impl Fabric<'_> {
         })
     }
 
-    /// Returns a warning if the nodes' best routes have different local preferences, which take
-    /// precedence over the MED. A node may still give its own routers different preferences.
+    /// Returns a warning if the nodes announce their routes with different local preferences.
+    /// Routers compare those before the MED, so they could prefer an address's old node.
+    ///
+    /// Only each node's highest preference counts, so a node may still give its own routers
+    /// different preferences.
     fn local_prefs_differ(&self) -> Option<String> {
         let best = BTreeSet::from_iter(self.0.iter().filter_map(|own| {
             let internal = own.iter().filter(|peer| peer.is_internal());
@@ -98,9 +105,10 @@ impl Fabric<'_> {
         })
     }
 
-    /// Returns a warning if the nodes peer with routers in different ASes. A MED only reaches the
-    /// neighbouring AS (RFC 4271, 5.1.4), so an AS only follows a moved address if the new node
-    /// also peers with it.
+    /// Returns a warning if the nodes peer with routers in different autonomous systems (ASes).
+    ///
+    /// A route's MED only reaches the neighbouring AS (RFC 4271, 5.1.4). So the routers of an AS
+    /// only follow a moved address at once if the new node also peers with that AS.
     fn routers_in_several_ases(&self) -> Option<(Reason, String)> {
         let common = self
             .ases(|peer| peer.peer_asn)

@@ -54,8 +54,8 @@ impl OutsideView<'_> {
     }
 
     /// Reports the node's failed or incomplete probes, with one finding for each vSwitch and
-    /// result. Only addresses that the ledger has on this node are included, because the report may
-    /// be older than an address's move.
+    /// result. Skips addresses that the ledger no longer has on this node, because they may have
+    /// moved since the node's report.
     fn probes_of(&self, node: &Node) -> Vec<Finding> {
         let Ok(report) = self.report(node) else {
             return Vec::new();

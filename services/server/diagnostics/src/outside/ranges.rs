@@ -1,5 +1,6 @@
-//! Reports vSwitches whose address range does not suit their announcement mode, so that some hosts
-//! cannot reach the pods. The nodes' probes miss this, because they only ping routers.
+//! Reports vSwitches whose address range does not suit the way that it is announced (by BGP or on
+//! the link), so that some hosts cannot reach the pods. The nodes' own probes miss this, because
+//! they only ping routers.
 
 use super::{OutsideView, listed};
 use crate::finding::{Finding, Subject};
@@ -40,8 +41,9 @@ impl OutsideView<'_> {
                 .iter()
                 .any(|one| one.addr().is_ipv4() == range.addr().is_ipv4())
             {
-                // The node has networks of this IP family, but none that overlaps the range. A node
-                // without any is not counted, because its agent may be too old to report them.
+                // The node has networks of this IP family, but none of them overlaps the range. A
+                // node that reports no such networks at all is not counted, because its agent may
+                // be too old to report them.
                 elsewhere.push(&node.name);
             }
         }

@@ -8,9 +8,11 @@ use std::net::IpAddr;
 const REASONS: [&str; 2] = ["SourceTranslated", "SourceTranslatedAsAllowed"];
 
 impl OutsideView<'_> {
-    /// If the node reports that other NAT rules affect this address, returns a sentence that
-    /// replaces the usual one about what outside hosts see. A report applies to the first subnet
-    /// named in its message.
+    /// Checks whether the node has reported that another program's NAT rules change this pod
+    /// address. If so, returns a sentence to show instead of the usual one about what outside hosts
+    /// see.
+    ///
+    /// Such a report applies to the first subnet that its message names.
     pub(super) fn translated(&self, node: &Node, address: IpAddr) -> Option<String> {
         let session = self.ledger.open_session(node.id)?;
         let problems = self.sessions.network_problems(session.epoch);
