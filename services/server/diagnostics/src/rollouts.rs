@@ -33,8 +33,8 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts) -> Vec<Finding> {
     found
 }
 
-/// Returns true if the pod may have a static address. A pod with secondary networks always counts,
-/// because their requests cannot be determined without its sandbox.
+/// Returns true if the pod may have a static address. That is assumed for every pod with secondary
+/// networks, because we cannot tell what it requests on those without seeing its sandbox.
 fn may_be_static(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> bool {
     let request = AddressRequest::of_pod(&Pod::reported(pod.clone(), facts), ledger);
     request.claim.get().is_some() || secondary_networks(&pod.fact.annotations) > 0

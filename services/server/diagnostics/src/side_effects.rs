@@ -1,5 +1,6 @@
-//! Warns about the side effects of running Berth beside another pod network: pods that move to
-//! Berth lose that network's policies and encryption, and Berth's tunnel can conflict with Calico.
+//! Warns about the side effects of running Berth beside another pod network. Pods that move to
+//! Berth lose the other network's policies and encryption. Berth's tunnel can also conflict with
+//! Calico.
 
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
@@ -69,9 +70,11 @@ fn of_port(subject: &Subject, beside: &BesideFact, port: u16) -> Option<Finding>
     })
 }
 
-/// Returns true if the address that Calico has detected is the one on Berth's tunnel device. That
-/// device has the node's address with a host prefix (/32 or /128). On some clouds the uplink does
-/// too, but then the address lies in no LAN.
+/// Returns true if the node address that Calico has auto-detected is the one on Berth's tunnel
+/// device.
+///
+/// That device has the node's address with a host prefix (/32 or /128). On some clouds the uplink
+/// has such a prefix too, but then the address is not inside any of the `lans`.
 fn is_on_tunnel(address: &str, lans: &BTreeSet<IpNet>) -> bool {
     address.parse::<IpNet>().is_ok_and(|host| {
         host.prefix_len() == host.max_prefix_len()

@@ -24,7 +24,7 @@ pub const WARN_AT: &str = "warn-at";
 /// `warn-at` tag sets another value.
 const WARNING_PERCENT: u32 = 80;
 
-/// The usage of one subnet, or of the part of it that some networks are limited to.
+/// The usage of one subnet, or of a range within it to which some networks are limited.
 #[derive(Clone, Debug)]
 pub struct Fill {
     /// The vSwitch that the subnet belongs to.
@@ -42,8 +42,8 @@ pub struct Fill {
 }
 
 impl Fill {
-    /// Returns the usage of every subnet, and of every part of a subnet that some network is
-    /// limited to.
+    /// Returns the usage of every subnet, and of every range within a subnet to which some network
+    /// is limited.
     pub fn all(ledger: &Ledger) -> Vec<Self> {
         let one = |row: &Arc<VSwitch>, subnet: &Subnet| {
             Some(networks::SubnetUse::of(ledger, row, subnet)?.fills(row))

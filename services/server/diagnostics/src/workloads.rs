@@ -17,8 +17,8 @@ use berthd_facts::{Facts, NamedPod, annotations};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap};
 
-/// How long a claim must be unused before its workload's absence is believed. The objects of one
-/// manifest are created or deleted within this time, in any order.
+/// A claim must be unused for this long before we conclude that its workload is gone. The objects
+/// of one manifest are created or deleted in any order, but all within this time.
 const SETTLED_AFTER_MS: u64 = 5_000;
 
 /// One comparison of the ledger's claims and templates with the workloads in Kubernetes.
@@ -89,8 +89,10 @@ impl<'a> Workloads<'a> {
         all.get(cluster).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the workload that a claim template names. The template matches its kind in any API
-    /// group, so only the owners of its most recent pods can show that it is a custom resource.
+    /// Returns the workload that a claim template names.
+    ///
+    /// A template names a kind but no API group, so it may refer to a custom resource. If the most
+    /// recent pods of the template were owned by one, returns the name with that API group.
     fn workload_of(&self, row: &ClaimTemplate) -> String {
         let named = canonical(row.workload.as_str());
         let mut last_owners = self.slots(row).filter_map(Claim::owners);
@@ -98,8 +100,9 @@ impl<'a> Workloads<'a> {
         custom.map_or(named, |one| one.workload().to_owned())
     }
 
-    /// Returns true if no pod uses the claim, and the operator has reported well after its last pod
-    /// ended. Always false during a recovery, when any claim may be in use.
+    /// Returns true if we can be sure that no pod uses the claim. For that, the operator must have
+    /// reported some time after the claim's last pod ended. Always returns false during a recovery,
+    /// when any claim may be in use.
     fn is_vacant(&self, claim: &Claim) -> bool {
         let ClaimState::Held { since_ms, .. } = claim.state else {
             return false;

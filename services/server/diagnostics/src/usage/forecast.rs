@@ -1,9 +1,11 @@
 //! Forecasts when a subnet will run out of addresses.
 //!
-//! Usage rises and falls with the day and the week, so growth is measured between the same hours of
-//! consecutive weeks or days. The median of these slopes is the forecast, and their 10th and 90th
-//! percentiles give its range. A subnet first runs out during a peak, so the forecast starts from
-//! the peak of the last cycle.
+//! Usage rises and falls with the time of day and the day of the week. So growth is measured by
+//! comparing each hour with the same hour a week (or a day) earlier. The median of these
+//! measurements is the forecast, and their 10th and 90th percentiles give its range.
+//!
+//! A subnet first runs out during a peak, so the forecast starts from the highest usage of the last
+//! week (or day).
 
 use super::{Fill, tags};
 use berth_domain::address::Family;
@@ -93,8 +95,10 @@ pub(super) fn present(fill: &Fill) -> v1::Forecast {
 }
 
 /// Applies the request's what-if changes to a subnet: a different prefix length, or additional used
-/// addresses. The number of excluded addresses stays the same. The prefix length is ignored for a
-/// network's range, because a wider subnet would not widen that.
+/// addresses. The number of excluded addresses stays the same.
+///
+/// The prefix length is ignored if `fill` covers only a network's range, because a wider subnet
+/// would not widen that range.
 fn supposed(fill: &Fill, asked: &v1::ListForecastsRequest) -> Fill {
     let length = asked
         .ipv4_prefix_length
@@ -143,7 +147,7 @@ struct Trend {
     /// The growth per day in the slow, expected and fast case (the 10th, 50th and 90th
     /// percentiles).
     per_day: [f64; 3],
-    /// The highest usage in the last cycle, plus the expected growth since then.
+    /// The highest usage in the last week (or day), plus the growth expected since that time.
     peak: f64,
 }
 

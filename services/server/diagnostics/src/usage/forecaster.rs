@@ -83,8 +83,9 @@ impl Forecaster {
         });
     }
 
-    /// Returns forecasts for the subnets in `fills`, after extending the index for at most one time
-    /// slice. The reply's `indexing` flag is set if the index is still incomplete.
+    /// Returns forecasts for the subnets in `fills`. First spends a limited time on extending the
+    /// index of the history. If the index is still incomplete after that, the reply's `indexing`
+    /// flag is set.
     pub async fn forecasts(
         &self,
         mut index: OwnedMutexGuard<Index>,
@@ -98,8 +99,8 @@ impl Forecaster {
     }
 
     /// Returns forecasts for all subnets. Waits up to `patience` for new ones, and otherwise
-    /// returns the previous ones. Returns `None` if there are no recent ones, as while the history
-    /// is still being indexed.
+    /// returns the previous ones. Returns `None` if there are no recent forecasts, for example
+    /// while the history is still being indexed.
     pub async fn recent(&self, patience: Duration) -> Option<Vec<v1::Forecast>> {
         if let Ok(turn) = Arc::clone(&self.refreshing).try_lock_owned() {
             let forecaster = self.clone();
@@ -116,8 +117,8 @@ impl Forecaster {
         recent.map(|made| made.forecasts.clone())
     }
 
-    /// Recomputes the forecasts for all subnets. The index is unlocked between time slices, so that
-    /// other queries can use it.
+    /// Recomputes the forecasts for all subnets. The index is extended in short steps and unlocked
+    /// in between, so that other queries can use it.
     async fn refresh(&self) -> Result<(), Failure> {
         // Make no forecasts during a recovery, because no address counts as free then.
         let fills = |ledger: &Ledger| match ledger.is_recovering() {

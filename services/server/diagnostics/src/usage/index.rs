@@ -1,8 +1,9 @@
 //! An in-memory index of the history's address changes, for address maps and forecasts. It needs
 //! about four bytes per change.
 //!
-//! Queries build the index from the present backwards, each for a short time slice. It is never
-//! stored, and it costs nothing on a replica that gets no queries or metrics scrapes.
+//! The index is built on demand, from the present backwards. Each query spends a short time on
+//! extending it. It is never written to disk, and it costs nothing on a replica that gets no
+//! queries or metrics scrapes.
 
 use berth_domain::address::{AddressRange, Family, address, number};
 use berth_domain::event::EventGroup;
@@ -43,9 +44,11 @@ struct Segment {
 /// The address changes of one subnet within one segment of the index.
 #[derive(Debug, Default)]
 struct Changes {
-    /// The changes, each encoded as two varints. The first holds the distance to the previous
-    /// revision, followed by one bit for "used afterwards" and four bits for the earlier state. The
-    /// second is the address XOR the previous address.
+    /// The changes, each encoded as two varints:
+    /// - The first holds the distance from the previous change's revision. Below that, one bit says
+    ///   whether the address is used after the change, and four bits hold its state before the
+    ///   change.
+    /// - The second is the address XOR the previous change's address.
     packed: Vec<u8>,
     previous: (u64, u128),
     hours: Vec<Hour>,
@@ -54,7 +57,8 @@ struct Changes {
     hours_within: BTreeMap<Vec<AddressRange>, Vec<Hour>>,
 }
 
-/// The number and the net effect of consecutive address changes within one hour.
+/// Totals for a run of address changes within one hour: how many there were, and how they changed
+/// the number of used addresses.
 #[derive(Clone, Copy, Debug)]
 struct Hour {
     since_1970: u64,

@@ -18,15 +18,16 @@ use ipnet::IpNet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// One map shows at most 2 to this power addresses, which is a /16 in IPv4.
+/// One map shows at most 2^`BLOCK_BITS` addresses, which is a /16 in IPv4.
 const BLOCK_BITS: u8 = 16;
 /// The time limit for building a map of a past time. It is shorter than the call's timeout.
 const LOOKUP_TIME: Duration = Duration::from_secs(6);
-/// If at most this many events are missing from the index, it is extended rather than bypassed.
-/// Indexing that many takes about as long as looking up a /16 on disk, and also speeds up the next
-/// map.
+/// If the index lacks at most this many of the events that a map needs, it is extended. Otherwise
+/// the map is built from the history on disk. Indexing this many events takes about as long as
+/// looking up a /16 on disk, and it also speeds up the next map.
 const CATCH_UP_EVENTS_MAX: u64 = 200_000;
-/// The maximum number of map-sized blocks of a large subnet that a reply lists.
+/// A subnet that is too large for one map is divided into blocks. A reply lists at most this many
+/// of them.
 const BLOCKS_MAX: usize = 256;
 /// How far in the future a requested time may be, to allow for a caller whose clock is ahead of the
 /// server's.
@@ -262,8 +263,8 @@ fn check_moment(wall_ms: u64, earliest_wall_ms: u64) -> Result<(), Refusal> {
     })
 }
 
-/// Returns the block of `cidr` that contains the address `at`, and that is as large as one map can
-/// show.
+/// Divides `cidr` into blocks of the largest size that one map can show, and returns the block that
+/// contains the address `at`.
 fn block(cidr: IpNet, at: u128) -> Option<IpNet> {
     let length = cidr.prefix_len().max(cidr.max_prefix_len() - BLOCK_BITS);
     Some(IpNet::new(address(at), length).ok()?.trunc())

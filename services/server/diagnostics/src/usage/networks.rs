@@ -1,5 +1,5 @@
-//! Counts a subnet's usage separately for the address ranges that its networks are limited to.
-//! Individual addresses are only scanned if some network has such a limit.
+//! Counts a subnet's usage separately for each range to which a network's CNI configuration limits
+//! its pods. Individual addresses only have to be scanned if some network has such a limit.
 
 use super::Fill;
 use berth_domain::Ledger;
@@ -29,7 +29,7 @@ struct Occupancy<'a> {
     pods: u128,
     has_claims: bool,
     has_other_pods: bool,
-    /// The newest generation among the network's pods that have no claim.
+    /// The newest allocation generation among the network's pods with dynamic addresses.
     newest: Generation,
     places: BTreeSet<(NodeId, &'a Namespace, &'a InterfaceName)>,
 }
@@ -63,9 +63,10 @@ impl<'a> SubnetUse<'a> {
         })
     }
 
-    /// Returns the usage of each range that networks are limited to, and of the whole subnet. The
-    /// whole subnet is left out if no pod can use all of it, unless it is fuller than each of its
-    /// parts.
+    /// Returns the usage of each range to which networks are limited, and of the whole subnet.
+    ///
+    /// If all pods are limited to such ranges, the whole subnet is of little interest. It is then
+    /// only included if it is fuller than each of the ranges.
     pub(super) fn fills(&self, row: &Arc<VSwitch>) -> Vec<Fill> {
         let usable = self.counts.size.saturating_sub(self.counts.excluded);
         let whole = Fill {
@@ -94,7 +95,8 @@ impl<'a> SubnetUse<'a> {
         fills
     }
 
-    /// Returns the number of free addresses that the pods of at least one network can get.
+    /// Returns how many free addresses pods can get. If all networks are limited to ranges, only
+    /// addresses in those ranges count.
     pub(super) fn available(&self) -> u128 {
         if !self.is_limited {
             return self.counts.free;

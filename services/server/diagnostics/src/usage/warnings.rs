@@ -33,8 +33,8 @@ const CLOCK_STEP_SHOWN_MS: u64 = 86_400_000;
 const DISK_SHORT_BYTES: u64 = 2 << 30;
 /// A member that lags behind the leader by this many log entries is reported.
 const BEHIND_ENTRIES: u64 = 10_000;
-/// An allocation must be at least this old to be reported as leaked. By then the operator has had
-/// time to report its pod.
+/// An allocation must be at least this old to be reported as leaked. A younger one may belong to a
+/// pod that the operator has not reported yet.
 const REPORTED_MS: u64 = 60_000;
 
 /// A replica's own TLS certificates, each with the name of the listener that uses it.
@@ -346,8 +346,8 @@ fn leaked<'a>(ledger: &'a Ledger, facts: &'a Facts) -> impl Iterator<Item = &'a 
         let named = ledger
             .node_allocations(node.id)
             .filter(move |row| row.bound_wall_ms < settled && !row.pod.name.as_str().is_empty());
-        // Skip the rest of a node's allocations once one has no usable report, because they all
-        // belong to the same Kubernetes cluster.
+        // If the operator has no usable data for one allocation's pod, skip the node's other
+        // allocations too. They all belong to the same Kubernetes cluster.
         named
             .map(move |row| (&**row, fact(row)))
             .take_while(|(_, fact)| !matches!(fact, Some(Lookup::NoSource | Lookup::Missing(_))))

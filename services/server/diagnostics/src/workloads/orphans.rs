@@ -14,8 +14,9 @@ use berthd_facts::{Lookup, NamedPod};
 use std::collections::BTreeMap;
 
 impl Workloads<'_> {
-    /// If the claim is orphaned, returns what no longer exists, such as "StatefulSet/db" or
-    /// "namespace shop". The slots of a template only count as orphaned all together.
+    /// If the claim is orphaned, returns the owner that no longer exists, such as "StatefulSet/db"
+    /// or "namespace shop". The claims of a claim template only count as orphaned if none of them
+    /// is in use.
     pub fn orphaned_by(&self, claim: &Claim) -> Option<String> {
         if !self.is_vacant(claim) {
             return None;
@@ -53,7 +54,8 @@ impl Workloads<'_> {
                 .facts
                 .missing_owner(&name.cluster, &name.namespace, workload)?;
             // Also check that no pod belongs to this workload. Claims written by release 0.6.0 lack
-            // the workload's API group, so only its pods show that a custom resource still exists.
+            // the workload's API group. If the workload is a custom resource, only its pods then
+            // show that it still exists.
             let is_its = |pod: &NamedPod| pod.fact.workload() == gone;
             (!self.pods(&name.cluster, &name.namespace).iter().any(is_its)).then_some(gone)
         };
@@ -75,17 +77,20 @@ impl Workloads<'_> {
                 .without_owner(name)
                 .map(|_| "its IPAMClaim".into()),
             ClaimIdentity::Key(key) => {
-                // Decide whether this key claim belongs to its last workload or to its namespace. A
-                // manually created key belongs to the namespace. So does every key while the
-                // operator cannot read CronJobs, because those have no pods between their runs.
+                // This claim is named by a key instead of a pod. Decide whether its owner is the
+                // workload that used it last, or its namespace.
+                //
+                // A claim that was created by hand belongs to the namespace. If the operator cannot
+                // read CronJobs, all such claims do. A CronJob has no pods between its runs, so it
+                // would look as if it were gone.
                 let follows_workload =
                     claim.first_add_wall_ms != 0 && self.facts.has_all(&name.cluster, "CronJob");
                 let gone = missing(if follows_workload { last_workload } else { "" })?;
                 (!self.is_asked_for(claim, key)).then_some(gone)
             }
             _ if !matches!(self.facts.of_claim(name), Some(Lookup::Gone(_))) => None,
-            // Derive the owner from the pod's name if none is recorded. Only the pods of a
-            // StatefulSet can have this release policy.
+            // If no owner is recorded, derive it from the pod's name. It must be a StatefulSet,
+            // because only those pods can have this release policy.
             _ if last_workload.is_empty() && claim.policy == Policy::OnScaleDown => {
                 let (set, _) = stateful_set_of(name.pod()?)?;
                 missing(&set)
@@ -107,9 +112,9 @@ impl Workloads<'_> {
     }
 }
 
-/// Returns true if these annotations name the claim's key or address. To avoid false orphans, this
-/// counts annotations for any interface, any position in a list, and other IPAM plugins'
-/// annotations.
+/// Returns true if these annotations name the claim's key or address. The check is generous, so
+/// that a claim is not wrongly reported as orphaned. It accepts annotations for any interface, any
+/// position in a list, and the annotations of other IPAM plugins.
 fn names(annotations: &BTreeMap<String, String>, claim: &Claim, key: &ClaimKey) -> bool {
     let has_address = |list: AddressList| {
         let mut ranges = list.ranges().into_iter();
