@@ -42,9 +42,10 @@ impl Workloads<'_> {
                 .any(|one| one.name == name && !one.pod_labels.is_empty())
         };
         let mut last_owners = self.slots(row).filter_map(Claim::owners);
-        // Decide whether the labels are to blame. Pods of unwatched workload kinds may come and go
-        // unnoticed, so labels that matched before are only suspected if their workload exists and
-        // no longer has them.
+        // Decide whether the template's labels are wrong. The operator does not watch every kind of
+        // workload, so pods with these labels may come and go without us knowing their workload. If
+        // the labels have matched pods before, only blame them if that workload still exists and no
+        // longer has them.
         let has_wrong_labels = is_known(&workload)
             || last_owners.any(|owners| workload.is_empty() && is_known(owners.workload()))
             || workload.is_empty() && is_new && self.facts.has_all(&name.cluster, "CronJob");
@@ -55,8 +56,8 @@ impl Workloads<'_> {
                 option = "--pod-labels LABELS".into();
                 "no pod or pod template has these labels".into()
             }
-            // The operator does not report workloads of this kind, so only a workload with a
-            // similar name can reveal a mistake.
+            // The operator does not report workloads of this kind, so we cannot tell whether this
+            // one exists. Only report a mistake if there is a workload with a similar name.
             None if is_new && !workload.starts_with("CronJob/") => {
                 format!("the workload is probably {}", meant?)
             }
@@ -93,8 +94,8 @@ impl Workloads<'_> {
         )
     }
 
-    /// Returns the workload that the template's author probably meant: the one in its namespace
-    /// with the most similar name, among those that no template names.
+    /// Returns the workload that the template's author probably meant. That is the workload with
+    /// the most similar name in the same namespace, skipping any that a template already names.
     fn meant_workload<'a>(
         &'a self,
         row: &ClaimTemplate,
