@@ -23,8 +23,8 @@ pub struct Error {
 /// The cause of a failed cloud API call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cause {
-    /// The call was not sent, because it was cancelled (the leader's term or its deadline ended) or
-    /// the cloud was unreachable.
+    /// The call was not sent. Either the cloud was unreachable, or the call was cancelled because
+    /// its deadline had passed or this server was no longer the leader.
     NotSent,
     /// The call may have taken effect. Its response was lost, timed out, or could not be parsed.
     Unknown,
@@ -39,7 +39,7 @@ pub enum Cause {
     TokenReused,
     /// The vSwitch has no free address left.
     VSwitchFull,
-    /// The quota of private addresses of the vSwitch or the account is used up.
+    /// The vSwitch or the account has used up its quota of private addresses.
     AddressQuota,
     /// The account's ENI quota is used up.
     EniQuota,
@@ -163,8 +163,8 @@ impl Cause {
         }
     }
 
-    /// Returns the advice that ends the error message. It is empty if the message already contains
-    /// advice, or the server adds its own.
+    /// Returns the advice to append to the error message. It is empty if the message already
+    /// contains advice, or if berthd adds its own later.
     fn advice(self, code: &str) -> &'static str {
         match self {
             Self::Unknown | Self::Throttled | Self::Internal | Self::Conflict => {

@@ -31,8 +31,8 @@ pub struct Question {
 /// Everything that preflight has found in the cloud account.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// The result of each API action that was tried. Actions for which there was nothing to query
-    /// are omitted.
+    /// The result of each API action that preflight tried. An action is omitted if there was no
+    /// resource to try it on.
     pub rights: Vec<(Action, Result<(), Error>)>,
     /// The requested instances that exist.
     pub instances: Vec<Instance>,
@@ -46,7 +46,8 @@ pub struct Seen {
     /// The number of ENIs in the VPCs that were found, regardless of their owner. Primary ENIs are
     /// not counted.
     pub enis: usize,
-    /// The account's quota for such ENIs in the region, or `None` if it could not be read.
+    /// The account's quota of ENIs in the region, not counting primary ENIs. `None` if the quota
+    /// could not be read.
     pub eni_quota: Option<u64>,
     /// The configured resource group, if any. The credentials may be unable to see anything outside
     /// it.

@@ -12,8 +12,8 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct Order {
     pub call: Call,
-    /// Called just before the first byte is sent. If it returns false, the call is not sent, for
-    /// example because this server has lost the leadership or a deadline has passed.
+    /// Called just before the first byte is sent. If it returns false, the call is not sent. That
+    /// happens, for example, if this server is no longer the leader, or if a deadline has passed.
     pub still_wanted: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 

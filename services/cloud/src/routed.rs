@@ -9,8 +9,9 @@ use futures::future::BoxFuture;
 
 /// A [`Cloud`] that provides no ENIs, and fails every call as not sent.
 ///
-/// It deliberately does not return empty lists. A job that an earlier server started in a real
-/// cloud therefore waits for that cloud, and no resource is assumed to be deleted.
+/// It fails instead of returning empty lists, because Berth would take an empty list to mean that
+/// resources were deleted. An earlier server may have started a job in a real cloud. With this
+/// implementation, such a job just waits until the cloud is configured again.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Routed;
 

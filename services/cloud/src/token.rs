@@ -13,14 +13,17 @@ pub const LIMIT: usize = 64;
 // === impl ClientToken ===
 
 impl ClientToken {
-    /// Returns the token for one step of a cloud job. It is deterministic, so any leader that
-    /// continues the job repeats the same call. `attempt` increases only when the step is restarted
-    /// with other parameters, which the cloud would reject under the old token.
+    /// Returns the token for one step of a cloud job. The token is deterministic, so any leader
+    /// that continues the job repeats the same call.
+    ///
+    /// `attempt` increases only when the step is restarted with different parameters. That needs a
+    /// new token, because the cloud would reject the old one.
     pub fn of_step(cluster: &str, (job, nonce): (u64, u64), step: u32, attempt: u32) -> Self {
         let whose = match nonce {
-            // A job without a nonce comes from an older release, so keep its old token format. An
-            // earlier leader's call with that token may still take effect. This format cannot
-            // distinguish clusters whose names begin alike, or a cluster that was recreated.
+            // A job without a nonce was started by an older release. Keep the old token format for
+            // it, because an earlier leader's call with such a token may still take effect. The old
+            // format has a weakness: it cannot tell apart clusters whose names begin alike, or a
+            // cluster that was recreated.
             0 => { cluster.chars() }
                 .filter(char::is_ascii_alphanumeric)
                 .take(12)

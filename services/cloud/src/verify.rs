@@ -1,5 +1,5 @@
-//! Tests on one spare instance whether the real cloud behaves as Berth's cloud jobs and its
-//! simulator assume. This implements `berthctl cloud verify`.
+//! Implements `berthctl cloud verify`. It uses one spare instance to test whether the real cloud
+//! behaves as Berth's cloud jobs and its simulator assume.
 //!
 //! [`Plan::new`] makes only read-only calls. [`run`] creates new ENIs for each behaviour that it
 //! checks, and deletes them before the next check.
@@ -33,9 +33,10 @@ pub struct Report {
     pub left: Vec<String>,
 }
 
-/// Runs the plan's checks, and then deletes the test ENIs, even after a failure. `is_interrupted`
-/// is checked only between calls, so that no response is lost. `begins` is called before each
-/// check.
+/// Runs the plan's checks. Afterwards it deletes the test ENIs, even if the run failed.
+///
+/// `begins` is called before each check. `is_interrupted` is consulted only between API calls, so
+/// that no response is lost.
 pub async fn run(
     api: Api<'_>,
     plan: &Plan,

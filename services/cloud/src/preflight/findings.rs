@@ -6,8 +6,8 @@ use crate::error::Cause;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-/// The recommended number of zones. With fewer, the failure of one zone leaves too little capacity
-/// for its pods.
+/// The recommended number of zones. With fewer zones, the failure of one leaves too little capacity
+/// in the others for its pods.
 const ZONES: usize = 3;
 
 pub(super) fn findings(seen: &Seen, question: &Question) -> Vec<Finding> {
@@ -25,8 +25,8 @@ pub(super) fn findings(seen: &Seen, question: &Question) -> Vec<Finding> {
 fn rights(seen: &Seen, findings: &mut Vec<Finding>) {
     for (action, ended) in &seen.rights {
         if let Err(error) = ended {
-            // Count the error as a missing permission only if this action itself was denied. The
-            // error may instead come from the call that assumes a role.
+            // Count the error as a missing permission only if this very action was denied. The
+            // error could also come from the earlier call that assumes a role to get credentials.
             let is_denied = error.cause == Cause::Forbidden && error.action == action.name();
             let permission = permission(*action);
             findings.push(match without_account_right(*action) {
@@ -45,8 +45,9 @@ fn rights(seen: &Seen, findings: &mut Vec<Finding>) {
     }
 }
 
-/// For an action that needs account-wide permission, returns what Berth cannot do without it.
-/// Returns `None` for other actions.
+/// Some actions need a permission for the whole account, not just for a resource group. For such an
+/// action, this describes what Berth cannot do without the permission. Returns `None` for other
+/// actions.
 fn without_account_right(action: Action) -> Option<&'static str> {
     match action {
         Action::DescribeAccountAttributes => Some("the account's ENI quota is not checked"),
@@ -168,8 +169,8 @@ fn group_types(seen: &Seen, question: &Question, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Reports instances whose pods could get no addresses, because there is no vSwitch in their VPC or
-/// zone, or their type supports no secondary ENIs.
+/// Reports instances whose pods could not get addresses. Either there is no vSwitch in the
+/// instance's VPC or zone, or its type supports no secondary ENIs.
 fn machines(seen: &Seen, findings: &mut Vec<Finding>) {
     let zones: BTreeSet<_> = seen.vswitches.iter().map(|one| one.zone.as_str()).collect();
     for instance in &seen.instances {

@@ -122,8 +122,8 @@ impl Looks<'_> {
     }
 
     async fn security_groups(&mut self, question: &Question) {
-        // Also check the instances' own security groups. Pools use them by default, and traffic
-        // from pods with other groups must pass through them.
+        // Also check the instances' own security groups. Pools use these groups by default. Even if
+        // pods have other groups, their traffic to the instances must be allowed by these.
         let own = self
             .seen
             .instances
@@ -166,9 +166,9 @@ impl Looks<'_> {
             let found = found.await;
             let own = found.iter().filter(|eni| eni.kind != EniKind::Primary);
             self.seen.enis += own.count();
-            // Prefer an ENI of one of the instances for the test. Credentials that are limited to a
-            // resource group may list more ENIs than they may describe, and the instances' ENIs are
-            // in that group.
+            // To test the permission, prefer an ENI of one of the instances. Credentials that are
+            // limited to a resource group may be able to list ENIs that they cannot describe. The
+            // instances' ENIs are in that group, so describing them should work.
             let is_on_instance = |eni: &&Eni| {
                 let on = eni.attachment.as_ref().map(|on| &on.instance);
                 self.seen
@@ -229,8 +229,8 @@ impl Looks<'_> {
         items
     }
 
-    /// Makes one read-only call, and records its result in `Seen::rights`. A throttling error is
-    /// recorded too, although it reveals nothing about permissions.
+    /// Makes one read-only call, and records its result in `Seen::rights`. Any error is recorded,
+    /// even a throttling error that says nothing about permissions.
     async fn asked(&mut self, call: Call) -> Option<Body> {
         let action = call.action();
         let answered = match action.only_looks() {

@@ -21,8 +21,8 @@ pub fn room(trial: &Trial<'_>, family: Family) -> usize {
     }
 }
 
-/// Returns `count` free addresses. Skips the check if `count` is 0, or that many do not fit on one
-/// ENI.
+/// Returns `count` free addresses. Skips the check if `count` is 0, or if that many addresses do
+/// not fit on one ENI.
 pub fn fitting(trial: &Trial<'_>, family: Family, count: usize) -> Checked<Vec<IpAddr>> {
     let addresses = trial.free(family, count)?;
     require(
@@ -92,8 +92,9 @@ pub async fn taken(trial: &Trial<'_>, family: Family) -> Checked {
             Cause::AddressTaken,
         )
         .await?;
-    // Check that the rejected call did not assign its other address, by assigning that address
-    // elsewhere. A list could be stale, whereas this call shows the result at once.
+    // The rejected call also named a free address. Check that it did not assign that address, by
+    // assigning it to the other ENI now. Listing the ENI would be less reliable, because lists can
+    // be stale.
     match trial.send(assign(&holder, free)).await? {
         Err(error) if error.cause == Cause::AddressTaken => {
             ensure(false, "the refused call assigned its other address")
@@ -110,8 +111,8 @@ pub async fn absent(trial: &Trial<'_>, family: Family) -> Checked {
     trial
         .refused(unassign(&eni, &both), Cause::AddressNotThere)
         .await?;
-    // Unassign both addresses from their real ENIs. One of these calls fails if the rejected call
-    // removed an address.
+    // Check that the rejected call removed nothing. Unassign each address from the ENI that should
+    // still have it. If the rejected call did remove an address, one of these calls fails.
     trial.call(unassign(&eni, own)).await?;
     trial.call(unassign(&holder, anothers)).await.map(drop)
 }
@@ -145,8 +146,8 @@ pub async fn reserved(trial: &Trial<'_>, family: Family) -> Checked {
             .map_err(Problem::from)
         {
             Ok(_) => ensure(is_usable, format!("{address} was assigned"))?,
-            // Accept any error code for a reserved address. Berth never requests one, so it does
-            // not depend on the code.
+            // The cloud may reject a reserved address with any error code. Berth never requests
+            // such an address, so it does not depend on the code.
             Err(Problem::Differs(why)) => {
                 ensure(!is_usable, format!("{address} was refused: {why}"))?
             }

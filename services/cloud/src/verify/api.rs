@@ -34,8 +34,9 @@ pub struct Api<'a> {
 // === impl Api ===
 
 impl Api<'_> {
-    /// Makes a call, and retries it after transient errors. A modifying call that may have taken
-    /// effect is never retried, because the verification has yet to show that this is safe.
+    /// Makes a call, and retries it after transient errors. A modifying call is not retried if it
+    /// may have taken effect. Whether such a retry is safe is one of the things that the
+    /// verification tests.
     pub(super) async fn call(self, call: Call) -> Result<Body, Error> {
         let may_repeat =
             |cause: Cause| cause.may_pass() && (cause.is_certain() || call.action().only_looks());

@@ -1,5 +1,5 @@
-//! The list of Berth's assumptions about the cloud, each with its check. For each assumption, the
-//! simulator's tests have a cloud that violates it.
+//! The list of Berth's assumptions about the cloud, each with its check. The checks are themselves
+//! tested against simulated clouds, each of which violates one assumption.
 
 use super::family::Family::{V4, V6};
 use super::trial::{Checked, Trial};

@@ -10,8 +10,8 @@ use crate::error::{Cause, Error};
 use crate::id::EniId;
 use std::collections::BTreeSet;
 
-/// Deletes all test ENIs, including any whose ID was lost with the response to its creation.
-/// Returns a message for each one that could not be deleted.
+/// Deletes all test ENIs. This includes ENIs whose IDs are unknown, because the response to the
+/// create call was lost. Returns a message for each ENI that could not be deleted.
 pub(super) async fn all(trial: &Trial<'_>) -> Vec<String> {
     if trial.has_lost_create.get() {
         trial.api.timer.sleep(SETTLE_MS).await;
@@ -29,8 +29,8 @@ pub(super) async fn all(trial: &Trial<'_>) -> Vec<String> {
 }
 
 /// Deletes the test ENIs whose IDs are known, and returns a message for each one that could not be
-/// deleted. It retries all of them in rounds, because a trunk cannot be removed until its member is
-/// gone.
+/// deleted. It goes through the ENIs repeatedly, because a trunk ENI cannot be removed until its
+/// member is gone.
 pub(super) async fn known(trial: &Trial<'_>) -> Vec<String> {
     let deadline_ms = trial.api.timer.now_ms() + PATIENCE_MS;
     let mut deleted = BTreeSet::new();
@@ -57,8 +57,8 @@ pub(super) async fn known(trial: &Trial<'_>) -> Vec<String> {
     }
 }
 
-/// Takes the next step to delete an ENI, and returns true once it is gone. Its absence from a list
-/// counts only after a delete call, because the list may not show a new ENI yet.
+/// Takes the next step to delete an ENI, and returns true once the ENI is gone. A new ENI may not
+/// appear in lists yet. So being unlisted counts as gone only after a delete call has been made.
 async fn step(trial: &Trial<'_>, id: &EniId, deleted: &mut BTreeSet<EniId>) -> Result<bool, Error> {
     let api = trial.api;
     if let Some(eni) = api
@@ -66,7 +66,7 @@ async fn step(trial: &Trial<'_>, id: &EniId, deleted: &mut BTreeSet<EniId>) -> R
         .await?
         .filter(|eni| eni.status == EniStatus::InUse)
     {
-        // Detach the ENI from the spare instance by name, so that this can never take an ENI from
+        // Name the spare instance in the detach call, so that the call can never detach an ENI from
         // another instance.
         let trunk = eni.attachment.and_then(|on| on.trunk);
         api.call(Call::DetachNetworkInterface(

@@ -250,8 +250,8 @@ pub async fn attach_all(trial: &Trial<'_>) -> Checked {
         enis.push(trial.create(trial.spec(&[])?).await?.id);
     }
     for eni in &enis {
-        // Send the call without retries, because they would hide a cloud that attaches only one ENI
-        // at a time.
+        // Send the call without retries. If the cloud can attach only one ENI at a time, retries
+        // would hide that.
         let attach = Order::always(Call::AttachNetworkInterface(trial.attachment(eni, None)));
         if let Err(error) = trial.api.cloud.call(attach).await {
             ensure(error.cause != Cause::Conflict, error.to_string())?;
@@ -325,8 +325,8 @@ pub async fn repeated_detach(trial: &Trial<'_>) -> Checked {
     let eni = trial.attached(&[]).await?.id;
     let detach = Call::DetachNetworkInterface(trial.attachment(&eni, None));
     trial.call(detach.clone()).await?;
-    // Send the second detach without retries, because they would continue until the first detach
-    // has finished.
+    // Send the second detach without retries. Retries would go on until the first detach has
+    // finished, and this check needs a detach that is still in progress.
     if let Err(error) = trial.api.cloud.call(Order::always(detach)).await {
         let now = trial.api.find(&eni).await?;
         require(
