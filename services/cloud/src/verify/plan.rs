@@ -17,8 +17,9 @@ use std::net::IpAddr;
 
 /// The tag that marks every test ENI. Its value is the spare instance's ID.
 pub const TAG: &str = "berth-verify";
-/// The number of free addresses that the vSwitch needs: enough for one full call, two primary
-/// addresses, and the first and last usable address.
+/// The number of free addresses that the verification needs in the vSwitch. It covers one call with
+/// the maximum number of addresses, two primary addresses, and the vSwitch's first and last usable
+/// address.
 const FREE_ADDRESSES_MIN: u64 = ADDRESSES_PER_CALL as u64 + 4;
 
 /// The resources that the user has chosen for the verification.
@@ -190,7 +191,7 @@ pub(super) fn description(instance: &InstanceId) -> String {
 }
 
 /// Returns the IDs of the test ENIs that were created for this instance. They are recognized by
-/// their tag, or by their description in case the cloud drops tags.
+/// their tag. Their description is checked too, in case the cloud has dropped the tag.
 pub(super) fn test_enis(enis: &[Eni], instance: &InstanceId) -> BTreeSet<EniId> {
     let is_marked = |eni: &&Eni| {
         eni.tags

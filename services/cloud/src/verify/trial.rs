@@ -16,10 +16,10 @@ use std::net::IpAddr;
 
 /// The suffix for an ID that no real resource has.
 pub(super) const UNKNOWN: &str = "00000000000000000000";
-/// The number of free addresses through which a run rotates when it picks test addresses.
+/// A run picks its test addresses in rotation from at most this many free addresses.
 const CANDIDATES: usize = 512;
-/// The maximum number of addresses that are searched for free ones, because an IPv6 prefix is too
-/// large to search completely.
+/// The maximum number of addresses to examine when looking for free ones. A limit is needed because
+/// an IPv6 prefix is too large to search completely.
 const SEARCHED: usize = 1 << 16;
 
 /// The reason why a check did not confirm the assumed behaviour.
@@ -91,8 +91,9 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// Checks the permissions for the modifying calls, by trying each on an ENI that does not
-    /// exist. This ensures that the run creates nothing that it could not delete.
+    /// Checks that the credentials permit the modifying calls, by trying each call on an ENI that
+    /// does not exist. This ensures that the run creates nothing that it could not delete
+    /// afterwards.
     pub async fn check_permissions(&self) -> Checked {
         let eni = unknown_eni();
         let mut calls = vec![
@@ -131,9 +132,9 @@ impl<'a> Trial<'a> {
                 missing.push(crate::preflight::permission(action));
             }
         }
-        // If every call was denied and a resource group is configured, the result is inconclusive,
-        // so continue. A nonexistent ENI is in no resource group, so credentials limited to one may
-        // be denied all calls for it.
+        // A nonexistent ENI is in no resource group. Credentials that are limited to a group may
+        // therefore be denied every call for it. So if a group is configured and every call was
+        // denied, the result proves nothing, and the run continues.
         if missing.len() == tried && self.api.cloud.resource_group().is_some() {
             return Ok(());
         }
@@ -165,9 +166,9 @@ impl<'a> Trial<'a> {
         parsed.ok_or_else(|| Problem::Differs(format!("the vSwitch's CIDR is {cidr:?}")))
     }
 
-    /// Returns `count` addresses from the end of the vSwitch that no ENI had when the run was
-    /// planned. The first and last usable address are left out, because a separate check tests
-    /// them.
+    /// Returns `count` free addresses from the end of the vSwitch. An address counts as free if no
+    /// ENI had it when the run was planned. The first and last usable address are left out, because
+    /// a separate check tests them.
     pub fn free(&self, family: Family, count: usize) -> Checked<Vec<IpAddr>> {
         let (first, last) = self.bounds(family)?;
         let inner = (first + 2..last - family.reserved())
@@ -239,8 +240,9 @@ impl<'a> Trial<'a> {
         Ok(answer)
     }
 
-    /// Sends a call that must succeed. Its addresses must be ones that this run has not used, so an
-    /// address conflict means that another resource has one, and ends the run.
+    /// Sends a call that must succeed. The call may only name addresses that this run has not used
+    /// yet. An address conflict then means that some other resource has the address, which ends the
+    /// run.
     pub async fn call(&self, call: Call) -> Checked<Body> {
         self.send(call).await?.map_err(|error| match error.cause {
             Cause::AddressTaken => Problem::Failed(format!("something else, such as a load balancer, has a test address ({}); name an unused vSwitch with --vswitch", error.message)),
@@ -306,7 +308,7 @@ impl<'a> Trial<'a> {
     }
 
     /// Waits until a list shows the ENI in a state that satisfies `holds`. The timeout is
-    /// `SETTLE_MS`, the longest lag of lists that Berth's cloud jobs allow for.
+    /// `SETTLE_MS`, because Berth's cloud jobs assume that lists never lag by more than that.
     pub async fn shows(
         &self,
         id: &EniId,

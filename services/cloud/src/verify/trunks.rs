@@ -12,8 +12,8 @@ use crate::error::{Cause, Error};
 use crate::id::EniId;
 use crate::reply::Body;
 
-/// Turns the cloud's rejection of a trunk ENI into a skipped check. Trunks are available only by
-/// invitation, and Berth works without them.
+/// Skips the check if the cloud rejects a trunk ENI. That is not a failure: Alibaba Cloud offers
+/// trunks only by invitation, and Berth works without them.
 fn without_trunks(error: Error) -> Problem {
     match error.cause {
         Cause::Invalid | Cause::Forbidden | Cause::Other => {
