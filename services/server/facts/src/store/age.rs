@@ -1,35 +1,37 @@
-//! Tracks the age of each cluster's reported Kubernetes state, which is the time since the API
-//! server last confirmed it. The calculation never compares the clocks of two machines.
+//! Tracks how old each cluster's reported Kubernetes state is. Its age is the time since the API
+//! server last confirmed that it is up to date. The calculation never compares the clocks of two
+//! machines.
 
 use super::{Cluster, FENCED, Facts};
 use berth_domain::id::ClusterName;
 use berth_proto::v1::facts_report::Report;
 use std::time::Duration;
 
-/// The interval at which a node's stream of NetworkPolicies sends the age of the Kubernetes state
-/// to that node.
+/// How often a node is told how old the leader's Kubernetes state is. The age is sent on the node's
+/// stream of NetworkPolicies.
 pub const AGE_EVERY: Duration = Duration::from_secs(3);
-/// The longest pause between reports for which an operator still counts as live. An operator that
-/// reports the age of its data does so every 2 s.
+/// An operator counts as live if its last report is at most this old. An operator that reports the
+/// age of its data does so every 2 s.
 const SILENT_AT_MOST_MS: u64 = 3_500;
-/// The time that a restarted operator needs at most to acquire its Lease. If the Kubernetes state
-/// gets older than this, the nodes report the problem themselves.
+/// The longest time that a restarted operator needs to acquire its Lease. A longer silence is not
+/// treated as a restart, and the nodes then report the outdated Kubernetes state themselves.
 const RESTART_MS: u64 = 40_000;
-/// The time that the nodes need at most to apply a new list of Kubernetes objects and report the
-/// result.
+/// After the operator has sent a new full list of Kubernetes objects, the nodes need at most this
+/// long to apply it and report the result.
 const SPREAD_MS: u64 = 15_000;
 
 /// Tracks when the API server last confirmed a cluster's reported state. The times are on this
 /// server's monotonic clock, and are negative if they predate the server's start.
 #[derive(Default)]
 pub(super) struct Age {
-    /// The latest confirmation time for the list on the currently open stream. `None` if the
-    /// reporter does not report ages.
+    /// The latest time at which the API server confirmed the data on the currently open stream.
+    /// `None` if the reporter does not send such times.
     reported_at_ms: Option<i64>,
-    /// The confirmation time from the reporter's most recent message. It moves backwards if the
-    /// reporter has lost its watch on the API server.
+    /// The time at which the API server confirmed the data, according to the reporter's most recent
+    /// message. This can move backwards, if the reporter has lost its watch on the API server.
     latest_at_ms: Option<i64>,
-    /// The confirmation time of the last complete list, which is the one that answers queries.
+    /// The time at which the API server confirmed the last complete list of objects. Queries are
+    /// answered from that list.
     confirmed_at_ms: Option<i64>,
 }
 
@@ -42,9 +44,10 @@ impl Facts {
         known.is_some_and(|known| known.usable(now_ms).is_err())
     }
 
-    /// Returns the age of the cluster's state according to the reporter's latest message. Returns
-    /// `None` unless changes are currently flowing: the reporter must be connected, have sent its
-    /// full list, and have reported recently.
+    /// Returns the age of the cluster's state according to the reporter's latest message.
+    ///
+    /// Returns `None` unless changes are currently arriving. For that, the reporter must be
+    /// connected, must have sent its full list, and must have reported recently.
     pub fn live_age_ms(&self, cluster: &ClusterName) -> Option<u64> {
         let now_ms = self.now_ms();
         let state = self.state();
@@ -60,22 +63,23 @@ impl Facts {
             .then(|| now_ms.saturating_sub_signed(at_ms))
     }
 
-    /// Returns true if the cluster's reported state may be older than an event at the wall-clock
-    /// time `wall_ms`. In that case, the state must not be used to report a problem about that
-    /// event.
+    /// Returns true if the cluster's reported state may date from before the wall-clock time
+    /// `wall_ms`. The state may then not reflect an event at that time, and must not be used to
+    /// report a problem with that event.
     pub fn predate(&self, cluster: &ClusterName, wall_ms: u64, now_wall_ms: u64) -> bool {
         let now_ms = self.now_ms();
-        // Use the absolute difference. A timestamp from a previous leader whose clock ran ahead
-        // must not hide problems until this leader's clock catches up.
+        // Use the absolute difference, in case `wall_ms` is in the future. That happens if it came
+        // from a previous leader whose clock ran ahead. Problems would otherwise stay hidden until
+        // this leader's clock had caught up.
         let ago_ms = now_wall_ms.abs_diff(wall_ms);
         let state = self.state();
         let known = state.clusters.get(cluster);
         known.is_some_and(|known| known.is_older_than(ago_ms, now_ms))
     }
 
-    /// Returns true if any cluster's reported state may be older than `at_ms`, a time on this
-    /// store's monotonic clock. Use this instead of [`Self::predate`] for a node, whose cluster is
-    /// not known.
+    /// Returns true if any cluster's reported state may date from before `at_ms`, a time on this
+    /// store's monotonic clock. Use this instead of [`Self::predate`] for questions about a node,
+    /// because we do not know which cluster a node belongs to.
     pub fn any_predate(&self, at_ms: u64) -> bool {
         let now_ms = self.now_ms();
         let ago_ms = now_ms.saturating_sub(at_ms);
@@ -99,8 +103,9 @@ impl Facts {
         })
     }
 
-    /// Returns how long the Nodes that are absent from the reported lists have been missing, as
-    /// observed by the reporters themselves. With several clusters, this is the shortest such time.
+    /// Returns how long a Node has been missing from Kubernetes at least, if it is not in the
+    /// reported lists. The reporters measure this time themselves. With several clusters, the
+    /// shortest time is returned.
     pub fn nodes_missing_ms(&self) -> u64 {
         let state = self.state();
         let lists = state.real_clusters().map(|(_, known)| &known.current);

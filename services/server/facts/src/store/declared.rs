@@ -17,9 +17,9 @@ pub const CLAIM: &str = "IPClaim";
 pub const TEMPLATE: &str = "IPClaimTemplate";
 pub const RULE: &str = "PodNetworking";
 pub const VSWITCH: &str = "VSwitch";
-/// How long before a custom resource a pod may start and still count as part of the same
-/// installation. Helm creates a release's custom resources last, so the release's pods can start
-/// earlier.
+/// A pod that started at most this long before a custom resource was created counts as part of the
+/// same installation. This is needed because Helm creates a release's custom resources last, so the
+/// release's pods can start earlier.
 const HEAD_START_MS: u64 = 60_000;
 
 /// One of Berth's custom resources, such as an IPClaim or a VSwitch, as reported by the operator.
@@ -34,8 +34,9 @@ pub struct Declared {
     pub since_ms: u64,
     /// The object's age at the time `since_ms`.
     pub age_ms: u64,
-    /// The workloads and ownerless pods that were created while this object was terminating. Each
-    /// is identified by its namespace and "KIND/NAME".
+    /// The workloads and ownerless pods that were created while this object was terminating. They
+    /// probably belong to a reinstall, and may still need the object. Each is identified by its
+    /// namespace and "KIND/NAME".
     newcomers: BTreeSet<Key>,
     pub is_gone: bool,
     claim: Option<ClaimIdentity>,
@@ -46,18 +47,21 @@ pub struct Declared {
 /// Identifies a Kubernetes object by its namespace and "KIND/NAME".
 type Key = (String, String);
 
-/// Berth's custom resources in one cluster. Those that are pending, refused or terminating are
-/// stored separately, because an ADD only has to check these few.
+/// Berth's custom resources in one cluster. The few that are pending, refused or terminating are
+/// stored separately, because an ADD only has to check those.
 #[derive(Default)]
 pub(super) struct Objects {
     applied: BTreeMap<Key, Arc<Declared>>,
-    /// The objects that are pending, refused or terminating. A deleted object stays here as long as
-    /// a workload exists that was created while the object was terminating.
+    /// The objects that are pending, refused or terminating.
+    ///
+    /// A workload that was created while an object was terminating may still need that object. So a
+    /// deleted object stays here for as long as such a workload exists.
     unsettled: BTreeMap<Key, Arc<Declared>>,
 }
 
-/// Returns true if an ADD created `claim` no earlier than one minute before `created_wall_ms`, the
-/// creation time of a custom resource.
+/// Returns true if `claim` was created by an ADD at about the same time as a custom resource, or
+/// later. `created_wall_ms` is the creation time of that resource. The ADD may be up to one minute
+/// earlier.
 pub fn is_young(claim: &Claim, created_wall_ms: u64) -> bool {
     claim.first_add_wall_ms != 0
         && claim.first_add_wall_ms.saturating_add(HEAD_START_MS) >= created_wall_ms
@@ -90,8 +94,8 @@ impl Declared {
         }
     }
 
-    /// Carries over the timestamps and the list of new workloads from `before`, if it is an earlier
-    /// report of the same object in the same state.
+    /// Keeps the history of this object when it is reported again. If `before` is the same object
+    /// in the same state, copies its timestamps and its list of newly created workloads.
     fn follow(&mut self, before: &Self) {
         if self.fact.state == before.fact.state
             && self.fact.created_wall_ms == before.fact.created_wall_ms
@@ -112,9 +116,10 @@ impl Declared {
         })
     }
 
-    /// Returns true if this object can affect the pod's addresses. If `is_reported` is false,
-    /// Kubernetes has not reported the pod yet, so it is assumed that the pod could have any labels
-    /// and owners.
+    /// Returns true if this object can affect the pod's addresses.
+    ///
+    /// `is_reported` is false if Kubernetes has not reported the pod yet. Its labels and owners are
+    /// then unknown, so we assume that they might match.
     pub fn concerns(&self, pod: &NamedPod, is_reported: bool) -> bool {
         if !self.namespace.is_empty() && self.namespace != pod.namespace.as_str() {
             return false;
@@ -206,8 +211,8 @@ impl Objects {
         }
     }
 
-    /// Carries over the state of pending, refused and terminating objects from the list that this
-    /// one replaces.
+    /// Called when this list replaces the previous one (`before`). Carries over what was known
+    /// about the objects that are pending, refused or terminating.
     pub(super) fn follow(&mut self, before: Self) {
         for (key, object) in before.unsettled {
             self.inherit(key, object);
@@ -223,9 +228,11 @@ impl Objects {
         }
     }
 
-    /// Records that a workload or an ownerless pod was created or deleted, for the custom resources
-    /// that are terminating at that time. This detects a reinstall that will lose such a resource:
-    /// Helm treats a terminating object as existing, and does not create it again.
+    /// Records that a workload or an ownerless pod was created or deleted. It is recorded on each
+    /// custom resource that is terminating at the time.
+    ///
+    /// This detects a reinstall that will lose such a resource. Helm sees that the terminating
+    /// object still exists, and so does not create it again.
     pub(super) fn note_workload(&mut self, workload: &Key, is_deleted: bool) {
         self.unsettled.retain(|(namespace, _), object| {
             let is_near = namespace.is_empty() || *namespace == workload.0;
@@ -251,8 +258,9 @@ impl Objects {
 }
 
 impl Facts {
-    /// Calls `read` with Berth's custom resources in `cluster`. Stale data is used too, so that a
-    /// crash of the operator cannot let a pod start before its custom resource is applied.
+    /// Calls `read` with Berth's custom resources in `cluster`, even if the data is stale.
+    /// Otherwise, if the operator crashed, a pod could start before its custom resource has been
+    /// applied.
     fn objects<T>(&self, cluster: &ClusterName, read: impl FnOnce(&Objects) -> T) -> Option<T> {
         let now_ms = self.now_ms();
         let state = self.state();
@@ -282,8 +290,8 @@ impl Facts {
         found.unwrap_or_default()
     }
 
-    /// Returns true if an IPClaim declares this claim, or if the claim is a slot of an
-    /// IPClaimTemplate that exists in Kubernetes.
+    /// Returns true if the claim comes from an object in Kubernetes. That is the case if an IPClaim
+    /// declares it, or if it is a slot of an existing IPClaimTemplate.
     pub fn is_declared(&self, claim: &ClaimName) -> bool {
         let namespace = claim.namespace.as_str();
         let declares = |object: &Declared| match &claim.identity {

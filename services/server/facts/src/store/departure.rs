@@ -11,7 +11,8 @@ use berth_domain::id::NodeName;
 pub enum Departure {
     /// The Node has been deleted or marked as out of service.
     Deleted,
-    /// The Node is cordoned, and only runs pods that a drain does not evict.
+    /// The Node is cordoned and has been drained. Only pods that a drain does not evict are left on
+    /// it.
     Drained,
 }
 
@@ -32,9 +33,12 @@ impl Facts {
         };
         let Some((list, fact)) = lists().find_map(|list| Some((list, list.nodes.get(&name)?)))
         else {
-            // A missing Node only counts as deleted if the node registered itself and all clusters
-            // have a complete list. A machine that an administrator registered may never have had a
-            // Node, and a list that is still loading may contain it.
+            // The node is in no list. Conclude that its Node was deleted only if both of these
+            // hold:
+            // - The node registered itself. A machine that an administrator registered may never
+            //   have had a Node.
+            // - All clusters have a complete list. A list that is still loading may yet contain the
+            //   Node.
             let had_node = row.is_some_and(|row| row.joined)
                 && lists().count() == state.real_clusters().count();
             let is_deleted = lists().any(|list| list.has_lost_node(&name, |_| had_node));
@@ -43,8 +47,9 @@ impl Facts {
         if fact.out_of_service {
             return Some(Departure::Deleted);
         }
-        // If the Node is still Ready but has no session, only its agent is down, which is a fault.
-        // Kubernetes notices a stopped machine before the agent's session expires.
+        // If the Node is still Ready but its agent has no session, then only the agent is down,
+        // which is a fault. Had the machine been stopped, Kubernetes would have marked the Node as
+        // not Ready before the session expired.
         let lacks_only_agent =
             fact.ready && row.is_none_or(|row| ledger.open_session(row.id).is_none());
         (fact.cordoned && !lacks_only_agent && list.is_drained(&name)).then_some(Departure::Drained)

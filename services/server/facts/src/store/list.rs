@@ -42,8 +42,8 @@ pub(super) struct List {
     /// The nodes that were explicitly reported as deleted. This is stronger evidence than a node's
     /// absence from `nodes`.
     pub(super) gone_nodes: HashSet<String>,
-    /// How long the reporter has observed the absence of the Nodes that this list lacks. See
-    /// [`v1::FactsHeartbeat::nodes_missing_ms`].
+    /// If a Node is not in this list, it has been missing for at least this long, as observed by
+    /// the reporter. See [`v1::FactsHeartbeat::nodes_missing_ms`].
     pub(super) nodes_missing_ms: u64,
     /// The UIDs of deleted pods that had finished before their deletion. Force-deleted pods are not
     /// included, because their sandboxes may still be running.
@@ -109,8 +109,8 @@ impl List {
         }
     }
 
-    /// Carries over the information from the previous list that a fresh list lacks, such as which
-    /// nodes were deleted and which pods have finished.
+    /// Called when this list replaces the previous one (`before`). Carries over information that a
+    /// fresh list lacks, such as which nodes were deleted and which pods have finished.
     pub(super) fn follow(&mut self, before: Self) {
         let gone = before.gone_nodes.into_iter();
         let gone = gone.filter(|name| !self.nodes.contains_key(name));
@@ -123,8 +123,9 @@ impl List {
     /// Returns true if the node no longer exists in Kubernetes. `is_ours` must return true for
     /// nodes that are registered with Berth.
     ///
-    /// Unless its deletion was reported, an absent node only counts if the list contains some
-    /// registered node. Otherwise the list may cover a different set of nodes or none at all.
+    /// A node whose deletion was reported is certainly gone. A node that is merely absent counts as
+    /// gone only if the list contains some other registered node. Otherwise the list might cover a
+    /// different set of nodes, or none at all.
     pub(super) fn has_lost_node(&self, name: &str, is_ours: impl Fn(&str) -> bool) -> bool {
         !self.nodes.contains_key(name)
             && (self.gone_nodes.contains(name) || self.nodes.keys().any(|name| is_ours(name)))
@@ -226,16 +227,19 @@ impl List {
         }
     }
 
-    /// Handles a pod's deletion, and records its UID if the pod had finished. The kubelet reports
-    /// that a pod has finished before Kubernetes deletes it, except in a forced deletion. In manual
-    /// reports, `gone` always means that the pod has finished.
+    /// Handles a pod's deletion, and records its UID if the pod had finished.
+    ///
+    /// Normally, the kubelet reports that a pod has finished before Kubernetes deletes it. A forced
+    /// deletion skips that step. In reports that a user sends manually, a deletion always means
+    /// that the pod has finished.
     fn note_end(&mut self, key: &(Namespace, PodName), uid: &str) {
         let before = self.pods.get(key);
         let has_ended = before.is_some_and(|fact| fact.uid == uid && fact.no_address);
         if !has_ended && self.epoch >= FENCED {
             if before.is_some() {
-                // Remove any earlier record that the pod finished, since a restore of etcd may have
-                // brought the pod back after that.
+                // The pod was deleted while it was still running, so remove any earlier record that
+                // it had finished. Such a record can exist if a restore of etcd brought the pod
+                // back.
                 self.ended_pods.remove(uid);
             }
             return;

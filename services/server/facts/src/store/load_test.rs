@@ -22,8 +22,10 @@ impl FactsState {
             .filter(|(name, _)| !name.is_load_test())
     }
 
-    /// Discards a load test's simulated cluster immediately, to free its memory. The test may just
-    /// be reconnecting, so its ADDs wait for a new list, as they do after a leader election.
+    /// Discards a load test's simulated cluster immediately, to free its memory.
+    ///
+    /// The test may only be reconnecting. Its ADDs therefore wait for a new list of objects, as
+    /// they would after a leader election.
     pub(super) fn end_load_test(&mut self, name: &ClusterName, now_ms: u64) {
         let awaited = Cluster {
             expected_until_ms: Some(now_ms + self.stale_after_ms),

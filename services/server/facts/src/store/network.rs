@@ -78,9 +78,9 @@ impl Facts {
         beside.is_some_and(|beside| !beside.cidrs.is_empty())
     }
 
-    /// Returns the kubelet's latest error about setting up the pod's network, if the first such
-    /// error was at least `for_ms` ago. If `must_repeat` is true, the first and the latest error
-    /// must also be at least `for_ms` apart.
+    /// Returns the kubelet's latest error about setting up the pod's network, but only if the
+    /// problem has lasted. The first such error must be at least `for_ms` old. If `must_repeat` is
+    /// true, the first and the latest error must also be at least `for_ms` apart.
     pub fn sandbox_failure(
         &self,
         pod: &NamedPod,

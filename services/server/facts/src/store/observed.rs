@@ -1,6 +1,8 @@
-//! Records the pod annotations sent with CNI ADD requests, and why a pod is still waiting for an
-//! address or a node for a session. The state reported from Kubernetes may not include this
-//! information.
+//! Records what the leader learns from requests, which the state reported from Kubernetes may not
+//! include:
+//! - the pod annotations that are sent with CNI ADD requests
+//! - why a pod is still waiting for an address
+//! - why a node is still waiting for a session
 
 use super::{NamedPod, PodFact};
 use berth_conventions::reason::Reason;
@@ -19,8 +21,9 @@ const NOTED_MAX: usize = 20_000;
 /// addresses, and the values of unknown annotations are never shown.
 const VALUE_CHARS_MAX: usize = 1_024;
 
-/// The time after its last refused request at which a pod or node no longer counts as waiting. A
-/// kubelet retries within this time, and an agent retries every five seconds.
+/// A pod or node no longer counts as waiting once its last refused request is this old. If it were
+/// still waiting, it would have tried again. A kubelet retries within this time, and an agent
+/// retries every five seconds.
 const WAITS_MS: u64 = 300_000;
 
 /// Identifies a pod by its cluster, namespace and name.
@@ -74,8 +77,8 @@ impl Wait {
         }
     }
 
-    /// Returns true if the refusals should be reported: they have a reason, began at least `for_ms`
-    /// ago, and have not expired.
+    /// Returns true if these refusals should be reported. They must have a reason to report, and
+    /// must have begun at least `for_ms` ago. The latest one must also be recent.
     fn lasts(&self, for_ms: u64, now_ms: u64) -> bool {
         self.reason.is_some() && now_ms >= self.since_ms + for_ms && now_ms <= self.at_ms + WAITS_MS
     }

@@ -10,8 +10,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-/// The maximum number of past address owners that are remembered per cluster. This limits their
-/// memory use to about 10 MB.
+/// The most former owners of addresses that are remembered per cluster. That many take about 10 MB
+/// of memory.
 const ENDED_MAX: usize = 10_000;
 
 type PodKey = (Namespace, PodName);
@@ -28,17 +28,20 @@ pub struct PodIp {
 
 #[derive(Default)]
 pub(super) struct PodIps {
-    /// Maps each address to the pods whose status shows it. A status can be outdated after its
-    /// sandbox ends, so only the last pod in each list is treated as the owner.
+    /// Maps each address to the pods whose status shows it. There can be several, because a pod's
+    /// status may still show an address after its sandbox has ended. The last pod in each list is
+    /// treated as the owner.
     shown: HashMap<IpAddr, Vec<PodIp>>,
-    /// The previous owners of addresses, oldest first. They are only recorded when Berth runs
-    /// alongside another pod network, so that recorded flows can show pod names.
+    /// The former owners of addresses, oldest first. They are used to show pod names for recorded
+    /// network flows. They are only kept if Berth runs alongside another pod network.
     ended: VecDeque<PodIp>,
 }
 
-/// Returns true if Berth does not manage `address`. Besides the vSwitches, this checks for strays
-/// (pods found during a recovery that have no allocation), whose subnet may be missing after a
-/// restore.
+/// Returns true if Berth does not manage `address`.
+///
+/// An address in a vSwitch is managed by Berth. So is the address of a stray, which is a pod that
+/// was found during a disaster recovery and has no allocation. Strays must be checked separately,
+/// because their vSwitch may be missing after a restore.
 pub fn is_outside(ledger: &Ledger, address: IpAddr) -> bool {
     ledger.vswitch_containing(address).is_none() && ledger.stray_holder(address).is_none()
 }
@@ -67,7 +70,8 @@ impl PodIps {
         self.shown.get(&address)?.last()
     }
 
-    /// Returns the pod's state `fact` without any addresses that other pods have since taken over.
+    /// Returns the pod's state `fact`, leaving out any addresses that other pods have since taken
+    /// over.
     pub(super) fn owned(&self, key: &PodKey, mut fact: Arc<PodFact>) -> Arc<PodFact> {
         let owns = |address: &IpAddr| self.owner(*address).is_some_and(|one| one.pod == *key);
         if !fact.pod_ips().iter().all(owns) {
@@ -123,9 +127,9 @@ impl List {
             }
         }
         if let Some(fact) = fact {
-            // Normally the most recently reported pod owns the address. But a full list arrives in
-            // no particular order, and a terminating pod's report may be late. In those cases, sort
-            // so that the newest running pod owns it.
+            // Normally the pod that was reported last owns the address. That is not reliable in two
+            // cases: a full list arrives in no particular order, and a terminating pod's report may
+            // be late. In those cases, sort so that the newest running pod owns the address.
             let is_unordered = !self.is_synced || fact.is_terminating;
             for address in fact.pod_ips().iter().filter(|one| !kept.contains(one)) {
                 ended.extend(self.pod_ips.edit(*address, |pods| {

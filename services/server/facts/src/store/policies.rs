@@ -1,5 +1,6 @@
-//! Provides the Kubernetes objects that NetworkPolicy enforcement needs, and a journal of which of
-//! them have changed. While it holds the store's lock, this module only copies names and pointers.
+//! Provides the Kubernetes objects that NetworkPolicy enforcement needs, and a journal of which
+//! objects have changed. To hold the store's lock only briefly, this module copies nothing but
+//! names and pointers under it.
 
 use super::list::{List, is_supported};
 use super::sharded::ShardedMap;
@@ -21,9 +22,10 @@ type PolicyKey = (String, String);
 pub(super) struct Journal {
     wake: Arc<Notify>,
     clusters: HashMap<ClusterName, Names>,
-    /// The addresses that some node's policy rules still allow on behalf of a previous pod. The
-    /// journal's reader computes this set for the address allocators. It is dropped with the
-    /// journal, because it would no longer be updated.
+    /// Addresses that some node's policy rules still allow, although the rules were made for a
+    /// previous pod with that address. The journal's reader computes this set, and the address
+    /// allocators use it. It is stored in the journal because nobody updates it once the journal is
+    /// gone.
     stale_peers: Option<Arc<HashSet<IpAddr>>>,
 }
 
@@ -46,8 +48,8 @@ pub struct PolicyChanges {
     pub is_complete: bool,
     /// True if the cluster is configured not to enforce NetworkPolicies.
     pub is_switched_off: bool,
-    /// The changed pods, including those without an address. Addresses that another pod has since
-    /// taken over are left out.
+    /// The pods that have changed, including those without an address. If another pod has since
+    /// taken over one of a pod's addresses, that address is left out.
     pub pods: Vec<(PodKey, Option<Arc<PodFact>>)>,
     /// The name and labels of each changed namespace.
     pub namespaces: Vec<(String, Option<Labels>)>,
@@ -88,8 +90,10 @@ impl PodFact {
 
 impl Journal {
     /// Records which objects `report` changes. Must be called before the report is applied to the
-    /// cluster `known`. Reports that are part of a full list are ignored until that list is
-    /// complete.
+    /// cluster `known`.
+    ///
+    /// While a full list is being received, its reports are ignored. When the list is complete, all
+    /// objects are marked as changed.
     pub(super) fn note(&mut self, cluster: &ClusterName, report: &Report, known: &Cluster) {
         if known.coming.is_some() != matches!(report, Report::Synced(_)) {
             return;
@@ -157,9 +161,10 @@ impl Facts {
         self.state().policy_journal = None;
     }
 
-    /// Returns the addresses that some node's policy rules still allow on behalf of a pod that is
-    /// no longer entitled to that access. The allocator assigns these addresses last. Returns
-    /// `None` if there are none.
+    /// Returns the addresses that some node's policy rules still allow, although the pod that the
+    /// rules were made for is no longer entitled to that access. A new pod with such an address
+    /// would inherit the access, so the allocator assigns these addresses last. Returns `None` if
+    /// there are none.
     pub fn stale_peers(&self) -> Option<Arc<HashSet<IpAddr>>> {
         self.state().policy_journal.as_ref()?.stale_peers.clone()
     }
@@ -200,8 +205,9 @@ impl Facts {
         changes.collect()
     }
 
-    /// Returns the cluster that `node` belongs to. Returns `None` unless exactly one cluster with
-    /// usable state contains the node, and that cluster's NetworkPolicies are reported.
+    /// Returns the cluster that `node` belongs to, for enforcing NetworkPolicies. Exactly one
+    /// cluster with usable state must contain the node, and that cluster's NetworkPolicies must be
+    /// reported. Otherwise returns `None`.
     pub fn policy_cluster_of(&self, node: &str) -> Option<ClusterName> {
         let now_ms = self.now_ms();
         let state = self.state();
@@ -270,8 +276,8 @@ impl FactsState {
     /// Returns the cluster that `node` belongs to, if exactly one cluster with usable state
     /// contains the node.
     ///
-    /// A node must never receive another cluster's objects. So a cluster that does not list the
-    /// node only qualifies if it lists no nodes at all and is the only known cluster.
+    /// A cluster that lists no nodes at all is also accepted, but only if it is the only known
+    /// cluster. The rule is strict because a node must never receive another cluster's objects.
     pub(super) fn cluster_of(&self, node: &str, now_ms: u64) -> Option<(&ClusterName, &List)> {
         let mut naming = self.real_clusters().filter_map(|(name, known)| {
             let list = known.usable(now_ms).ok()??;

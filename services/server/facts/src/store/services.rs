@@ -1,9 +1,12 @@
 //! Stores one cluster's Services, EndpointSlices and nodes, already encoded for streaming to the
-//! agents. Also stores the "opt-outs": the pods for which Services must not be translated at the
-//! socket level.
+//! agents.
+//!
+//! Also stores the "opt-outs". The agents can translate Service addresses directly at a pod's
+//! sockets, and an opt-out marks a pod for which they must not.
 //!
 //! This data is kept when a new operator sends a full list, so the nodes only receive the
-//! differences. Watchers read the logs without taking the store's lock.
+//! differences. The data is stored in change logs, which watchers read without taking the store's
+//! lock.
 
 mod log;
 
@@ -32,8 +35,8 @@ type PodKey = (String, String);
 #[derive(Default)]
 pub(super) struct Services {
     coming: Option<Listing>,
-    /// The logs that nodes watch. `None` unless the last complete list included Services. Dropping
-    /// the logs closes their channels, which makes the watchers wait for new ones.
+    /// The change logs that nodes watch. `None` if the last complete list did not include Services.
+    /// Dropping the logs closes their channels, which makes the watchers wait for new logs.
     current: Option<Logs>,
 }
 
@@ -51,8 +54,9 @@ struct Logs {
     common: watch::Sender<Log>,
     external: ExternalAddresses,
     opt_outs: HashMap<PodKey, OptOut>,
-    /// For each node, the log of its pods that opt out of Service translation at the socket level.
-    /// Separate logs ensure that a pod's change wakes only its own node.
+    /// For each node, a change log of the pods for which Service addresses must not be translated
+    /// at the socket. Each node has its own log, so that a change to a pod wakes only that pod's
+    /// node.
     by_node: HashMap<String, watch::Sender<Log>>,
 }
 
@@ -68,21 +72,22 @@ enum Change {
     Pod(PodKey, Option<OptOut>),
 }
 
-/// The two logs from which one node's stream of Services is read. Both channels close when the
-/// cluster's Services are no longer available.
+/// The two change logs from which one node's stream of Services is read. Both channels close when
+/// the cluster's Services are no longer available.
 pub struct ServiceLogs {
     /// The Kubernetes cluster that the node belongs to.
     pub cluster: ClusterName,
     /// The log of Services, EndpointSlices and nodes, which all nodes of the cluster share.
     pub common: watch::Receiver<Log>,
-    /// The log of this node's pods that opt out of Service translation at the socket level. It also
-    /// wakes its reader when a pod is scheduled to the node.
+    /// The change log of this node's pods for which Service addresses must not be translated at the
+    /// socket. Its reader is also woken whenever a pod is scheduled to the node.
     pub opt_outs: watch::Receiver<Log>,
 }
 
 impl Facts {
-    /// Returns the Service logs for `node`, if exactly one cluster with usable state contains the
-    /// node and reports Services. Otherwise returns a receiver that signals when to try again.
+    /// Returns the change logs from which `node` reads its Services. Exactly one cluster with
+    /// usable state must contain the node, and that cluster must report Services. Otherwise returns
+    /// a receiver that signals when to try again.
     pub fn service_logs(&self, node: &str) -> Result<ServiceLogs, watch::Receiver<()>> {
         let now_ms = self.now_ms();
         let state = &mut *self.state();
@@ -307,9 +312,11 @@ impl Change {
 }
 
 impl OptOut {
-    /// Returns the pod's opt-out from Service translation at the socket level, if it has one. A
-    /// host-network pod cannot opt out, because it shares the node's network namespace and
-    /// therefore the node's translation.
+    /// Returns an opt-out if Service addresses must not be translated at this pod's sockets, and
+    /// `None` otherwise.
+    ///
+    /// A pod on the host network cannot opt out. It shares the node's network namespace, so the
+    /// node's translation always applies to it.
     fn of(pod: &PodFact) -> Option<Self> {
         if pod.gone || pod.no_address || pod.node.is_empty() {
             return None;
