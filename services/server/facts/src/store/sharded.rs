@@ -1,5 +1,7 @@
-//! A hash map that is cheap to clone because it is copy-on-write. Every ADD needs the store's lock,
-//! so a reader clones the map under that lock and iterates over it after releasing the lock.
+//! A hash map that is cheap to clone because it is copy-on-write.
+//!
+//! Every ADD needs the store's lock, so that lock must only be held briefly. A reader therefore
+//! clones the map under the lock, and iterates over the clone after releasing it.
 
 use foldhash::fast::{FixedState, RandomState};
 use std::borrow::Borrow;

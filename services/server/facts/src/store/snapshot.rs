@@ -58,9 +58,10 @@ impl Snapshot {
 }
 
 impl Facts {
-    /// Returns the pods that need an address and for which `fits` returns true. Also returns all
-    /// pods that Kubernetes has not reported, but for which a container runtime has sent
-    /// annotations with an ADD.
+    /// Returns the reported pods that need an address and for which `fits` returns true.
+    ///
+    /// Also returns the pods that Kubernetes has not reported, if a container runtime has sent
+    /// their annotations with an ADD. `fits` is not applied to those.
     pub fn asking(&self, fits: impl Fn(&PodFact) -> bool) -> Vec<NamedPod> {
         self.asking_where(fits, |_| true)
     }

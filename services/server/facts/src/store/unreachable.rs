@@ -29,16 +29,18 @@ impl Facts {
         nodes.peek().is_some() && nodes.all(condition)
     }
 
-    /// Returns true if the API server has confirmed the cluster's reported state both recently and
-    /// after the wall-clock time `after_wall_ms`.
+    /// Returns true if the cluster's reported state is up to date. The API server must have
+    /// confirmed it recently, and also later than the wall-clock time `after_wall_ms`.
     pub fn are_current(&self, cluster: &ClusterName, after_wall_ms: u64) -> bool {
         self.age_ms(cluster).is_some_and(|ms| ms <= CURRENT_MS)
             && !self.predate(cluster, after_wall_ms, self.inner.clock.wall_ms())
     }
 
-    /// Returns true if the terminating pod's grace period has ended. This compares this server's
-    /// clock with the API server's, so clock skew can shorten the period. That is safe, because the
-    /// result is never used as proof that the pod has stopped.
+    /// Returns true if the terminating pod's grace period has ended.
+    ///
+    /// This compares this server's clock with the API server's, so clock skew can make the period
+    /// seem shorter. That is safe, because the result is never used as proof that the pod has
+    /// stopped.
     pub fn is_past_grace_period(&self, pod: &PodFact) -> bool {
         let wall_ms = self.inner.clock.wall_ms();
         pod.grace_ends_wall_ms

@@ -44,9 +44,9 @@ pub(super) fn is_its_kind(fact: &WorkloadFact) -> bool {
         .any(|kind| fact.name.starts_with(kind))
 }
 
-/// Returns true if `report` shows that a virtual machine's migration has arrived at its target or
-/// has failed. The leader must then process its migrations immediately, because the guest receives
-/// no packets until it does.
+/// Returns true if `report` shows that a migrating virtual machine has arrived at its target, or
+/// that its migration has failed. The leader must then handle the migration immediately, because
+/// the virtual machine receives no packets until it does.
 pub(super) fn moves_a_guest(report: &Report) -> bool {
     let Report::Workload(WorkloadFact {
         instance: Some(instance),
@@ -136,10 +136,12 @@ impl Facts {
             .any(|(_, fact)| fact.migrates == vm)
     }
 
-    /// If the virtual machine or IPAMClaim that owns a claim has been deleted, returns the version
-    /// of the report that shows this. A virtual machine counts as deleted only if both its objects
-    /// are gone, because a stopped machine has no instance and an instance can exist without a
-    /// VirtualMachine.
+    /// Checks whether the virtual machine or IPAMClaim that owns a claim has been deleted. If so,
+    /// returns the version of the report that shows this.
+    ///
+    /// A virtual machine counts as deleted only if both its VirtualMachine and its
+    /// VirtualMachineInstance are gone. Either can exist alone: a stopped machine has no instance,
+    /// and an instance can be created without a VirtualMachine.
     pub fn without_owner(&self, name: &ClaimName) -> Option<FactsVersion> {
         let gone = |kind, object: &PodName| match self.object(
             (&name.cluster, &name.namespace),
@@ -156,8 +158,9 @@ impl Facts {
         }
     }
 
-    /// Records why an ADD was refused, if the pod references an IPAMClaim that matches its network
-    /// and virtual machine. The reason is later shown in that IPAMClaim's status.
+    /// Records why a pod's ADD was refused, so that the reason can later be shown in the status of
+    /// the pod's IPAMClaim. Does nothing unless the pod references an IPAMClaim for the same
+    /// network and virtual machine.
     pub fn note_ipam_claim(&self, key: &AttachmentKey, pod: &PodIdentity, failure: &Failure) {
         if let Some(name) = self
             .ipam_claim_of(key, pod)

@@ -1,5 +1,5 @@
-//! Records and lists the pods that are waiting for an address and the nodes that are waiting for a
-//! session, with the reasons. This information is only used for diagnostics.
+//! Records which pods are waiting for an address, and which nodes are waiting for a session, and
+//! why. This information is only used for diagnostics.
 
 use super::Facts;
 use super::observed::Wait;
@@ -9,15 +9,15 @@ use berthd_replica::failure::Failure;
 /// How long a pod must have waited for an address before it is listed as waiting. Most ADDs that
 /// have to wait succeed sooner than this.
 const POD_FOR_MS: u64 = 3_000;
-/// How long a node must have been refused a session before it is listed as waiting. A machine that
-/// has just rebooted may normally have to wait this long.
+/// How long a node must have been refused a session before it is listed as waiting. It is normal
+/// for a machine that has just rebooted to wait up to this long.
 const NODE_FOR_MS: u64 = 30_000;
 
 /// A pod that is waiting for an address.
 #[derive(Clone, Debug)]
 pub struct Waiting {
-    /// The pod's cluster, namespace and name, in the form of the name that a claim for this pod
-    /// would have.
+    /// The pod's cluster, namespace and name. They are stored as a `ClaimName`: the name that a
+    /// claim for this pod would have.
     pub pod: ClaimName,
     /// Why the pod is waiting, and since when.
     pub wait: Wait,

@@ -12,8 +12,8 @@ use berth_proto::v1::WorkloadFact;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The label that Argo Rollouts sets on each pod. Its value is the suffix of the name of the pod's
-/// ReplicaSet.
+/// The label that Argo Rollouts sets on each pod. The name of the pod's ReplicaSet ends with this
+/// label's value.
 const ROLLOUT_HASH: &str = "rollouts-pod-template-hash";
 
 impl PodFact {
@@ -53,8 +53,9 @@ impl PodFact {
         let mut own: Vec<_> = own.collect();
         own.sort_by_key(|row| {
             let named = row.workload.as_str();
-            // Prefer a template that spells the pod's owner exactly. Releases up to 0.5.0 matched
-            // only the exact spelling, so this keeps such a template's pods with it.
+            // Prefer a template that names the pod's owner with exactly the same spelling. Releases
+            // up to 0.5.0 accepted only that spelling. With this preference, pods keep their
+            // template after an upgrade.
             (
                 named.is_empty(),
                 named != self.owner,
@@ -70,8 +71,9 @@ impl List {
         self.workloads.get(&(namespace.to_owned(), name.to_owned()))
     }
 
-    /// Returns true if this list contains every workload of `kind`. An operator's list always does
-    /// for Deployments and StatefulSets, because the operator cannot run without access to them.
+    /// Returns true if this list contains every workload of `kind`. A list from an operator always
+    /// contains all Deployments and StatefulSets, because the operator cannot run without
+    /// permission to read them.
     fn has_all(&self, kind: &str) -> bool {
         self.epoch >= FENCED && matches!(kind, "Deployment" | "StatefulSet")
             || self.workload("", &format!("{kind}/")).is_some()
@@ -211,9 +213,11 @@ impl Facts {
     }
 
     /// Checks whether the workload `name` has been deleted, according to up-to-date Kubernetes
-    /// state. If so, returns what is missing: its namespace (as "namespace shop"), or else the
-    /// workload itself. Only an operator's list can prove that a namespace is missing, because
-    /// manual reports may omit namespaces.
+    /// state. If so, returns the name of what is missing. That is the workload's namespace (as
+    /// "namespace shop") if that is gone too, and otherwise the workload itself.
+    ///
+    /// Only an operator's list can prove that a namespace is gone, because manual reports may omit
+    /// namespaces.
     pub fn missing_owner(
         &self,
         cluster: &ClusterName,

@@ -8,11 +8,12 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::OnceLock;
 
-/// The size at which a gRPC message is considered full. Even if its last entry is of the largest
-/// possible size, the message stays below gRPC's limit of 4 MiB.
+/// No more entries are added to a gRPC message once it has reached this size. The last entry may go
+/// beyond it, but even the largest possible entry keeps the message below gRPC's limit of 4 MiB.
 const MESSAGE_BYTES: usize = 64 * 1024;
-/// How many more removal entries than live objects the log keeps. For a reader that has missed more
-/// removals than that, a snapshot is smaller than the changes.
+/// The log keeps as many removal entries as it has live objects, plus this many. Older removals are
+/// discarded. A reader that has missed so many removals gets a snapshot instead, which is smaller
+/// than the changes would be.
 const SPARE_REMOVALS: usize = 16;
 /// The length of gRPC's message prefix, which consists of a compression flag and a four-byte
 /// length.
@@ -24,8 +25,8 @@ pub(super) enum Key {
     Service(String, String),
     Slice(String, String),
     Node(String),
-    /// A pod that opts out of Service translation at the socket level, identified by its namespace,
-    /// name and UID.
+    /// A pod for which Service addresses must not be translated at the socket. It is identified by
+    /// its namespace, name and UID.
     OptOut(String, String, String),
 }
 
@@ -45,7 +46,7 @@ pub struct Log {
     snapshot: OnceLock<Batch>,
 }
 
-/// A series of encoded gRPC messages read from the log. None of them has the `synced` flag set.
+/// A series of encoded gRPC messages that were read from the log. Their `synced` flag is not set.
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// The encoded messages, including their gRPC prefix.
@@ -114,8 +115,9 @@ impl Log {
         self.last != before
     }
 
-    /// Returns all existing objects. The result is cached and shared between readers, so it may be
-    /// older than [`Self::last`]. Use [`Self::since`] to read the later changes.
+    /// Returns a snapshot of all existing objects. The snapshot is cached and shared between
+    /// readers, so it may not include the newest changes (see [`Self::last`]). Use [`Self::since`]
+    /// to read those.
     pub fn snapshot(&self) -> Batch {
         let made = self.snapshot.get_or_init(|| {
             let existing = self.entries.iter();
@@ -160,8 +162,9 @@ impl Log {
             }
             self.forgotten = oldest;
         }
-        // Discard the cached snapshot once about a tenth of the objects have changed. By then,
-        // building a new one costs less than it saves the readers.
+        // Discard the cached snapshot once about a tenth of the objects have changed. Each new
+        // reader must read the snapshot and then all later changes, so by then it is cheaper to
+        // build a new one.
         let oldest_useful = self.last.saturating_sub(self.count() as u64 / 10);
         let is_old = |snapshot: &Batch| snapshot.position < self.forgotten.max(oldest_useful);
         if self.snapshot.get().is_some_and(is_old) {
