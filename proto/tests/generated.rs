@@ -1,6 +1,6 @@
 //! Promise: the committed Rust is what the .proto files say, so nobody needs a protoc.
 //!
-//! After a change of a .proto file: `BERTH_REGENERATE=1 cargo test -p berth-proto`, and commit both.
+//! After a change of a .proto file: `cargo xtask regenerate`, and commit both.
 
 #[path = "generated/json.rs"]
 mod json;
@@ -82,7 +82,7 @@ fn the_committed_rust_is_what_the_proto_files_say() {
     for (name, text) in &fresh {
         assert!(
             committed[name] == *text,
-            "{name} is stale: BERTH_REGENERATE=1 cargo test -p berth-proto"
+            "{name} is stale: cargo xtask regenerate"
         );
     }
 }

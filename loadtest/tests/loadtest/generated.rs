@@ -1,6 +1,6 @@
 //! Promise: the committed Rust is what `proto/etcd.proto` says, so nobody needs a protoc.
 //!
-//! After a change: `BERTH_REGENERATE=1 cargo test -p berth-loadtest --test loadtest generated`, and commit both.
+//! After a change: `cargo xtask regenerate`, and commit both.
 
 use std::fs;
 use std::path::Path;
@@ -28,6 +28,6 @@ fn the_committed_rust_is_what_the_proto_file_says() {
     let text = |folder: &Path| fs::read_to_string(folder.join(FILE)).expect("a file");
     assert!(
         text(fresh.path()) == text(&committed),
-        "{FILE} is stale: BERTH_REGENERATE=1 cargo test -p berth-loadtest --test loadtest generated"
+        "{FILE} is stale: cargo xtask regenerate"
     );
 }

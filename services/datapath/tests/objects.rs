@@ -1,6 +1,6 @@
 //! Promise: the committed eBPF objects are what their C says, so users need no clang.
 //!
-//! After a change in `bpf/`: `BERTH_REGENERATE=1 cargo test -p berth-datapath --test objects`, and commit both.
+//! After a change in `bpf/`: `cargo xtask regenerate`, and commit both.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -14,7 +14,7 @@ mod tests;
 use crate::tree::Tree;
 
 /// The command that rewrites the pages.
-pub const REGENERATE: &str = "BERTH_REGENERATE=1 cargo test -p berth-tidy manual::";
+pub const REGENERATE: &str = "cargo xtask regenerate";
 
 /// A page's text, or what to change so that it can be generated.
 type Generated = Result<String, String>;

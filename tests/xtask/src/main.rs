@@ -1,5 +1,5 @@
 //! The project's chores: `cargo xtask demo`, `cargo xtask test`, `cargo xtask soak`, `cargo xtask outage`,
-//! `cargo xtask cloud-sim`, `cargo xtask bench`, `cargo xtask dist`.
+//! `cargo xtask cloud-sim`, `cargo xtask bench`, `cargo xtask dist`, `cargo xtask regenerate`.
 //!
 //! Knows nothing of Berth's code: it links none of it, so that it compiles in seconds, and drives the programs that
 //! people get, by their command lines.
@@ -17,6 +17,7 @@ mod cloud_sim;
 mod demo;
 mod dist;
 mod outage;
+mod regenerate;
 mod sim;
 mod soak;
 mod test;
@@ -53,6 +54,8 @@ enum Chore {
     Bench(bench::Arguments),
     /// A release: a tarball, a Debian package, a container image, the Helm chart and an SBOM
     Dist(dist::Arguments),
+    /// Rewrite every generated file from its source: gRPC code, reference pages, manifests, eBPF objects and expected outputs
+    Regenerate,
     /// Runs a program that dies with this one; the demo's own
     #[command(hide = true, name = child::TETHER)]
     Tether(child::TetherArguments),
@@ -71,6 +74,7 @@ fn main() -> ExitCode {
         Chore::CloudSim(arguments) => cloud_sim::run(arguments),
         Chore::Bench(arguments) => bench::run(arguments),
         Chore::Dist(arguments) => dist::run(arguments),
+        Chore::Regenerate => regenerate::run(),
         Chore::Tether(arguments) => child::tether(arguments),
         Chore::SoakPod(arguments) => soak::probe::run(arguments),
     };

@@ -3,7 +3,7 @@ use super::{Reason, Severity};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const REGENERATE: &str = "BERTH_REGENERATE=1 cargo test -p berth-conventions";
+const REGENERATE: &str = "cargo xtask regenerate";
 const ALERTS: &str = "deploy/chart/alerts.yaml";
 const HEAD: &str = "\
 # Findings

@@ -1,6 +1,6 @@
 //! Promise: what people read and the names that programs use stay as committed in `rendering/`.
 //!
-//! After a wanted change: `BERTH_REGENERATE=1 cargo test -p berthctl`, and read the difference.
+//! After a wanted change: `cargo xtask regenerate`, and read the difference.
 
 mod makers;
 

@@ -1,7 +1,7 @@
 //! Sessions with the ledger as plain text: what is asked, what it answers, what changed. Each file of `scripts/` is one.
 //!
 //! Lines that begin with `> ` are asked, the rest is what came of it. After a wanted change:
-//! `BERTH_REGENERATE=1 cargo test -p berth-domain --test ledger scripts`, and read the difference.
+//! `cargo xtask regenerate`, and read the difference.
 
 mod language;
 mod session;

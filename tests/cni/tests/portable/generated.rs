@@ -1,6 +1,6 @@
 //! Promise: the committed Rust is what `proto/cri.proto` says, so nobody needs a protoc.
 //!
-//! After a change of the .proto file: `BERTH_REGENERATE=1 cargo test -p berth-cni-tests --test portable generated`.
+//! After a change of the .proto file: `cargo xtask regenerate`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,6 +32,6 @@ fn the_committed_rust_is_what_the_proto_file_says() {
     let read = |folder: &Path| fs::read(folder.join(GENERATED)).expect("the generated file");
     assert!(
         read(fresh.path()) == read(&committed),
-        "{GENERATED} is stale: BERTH_REGENERATE=1 cargo test -p berth-cni-tests --test portable generated"
+        "{GENERATED} is stale: cargo xtask regenerate"
     );
 }

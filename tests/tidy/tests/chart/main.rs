@@ -1,6 +1,6 @@
 //! Promise: the Helm chart renders, refuses what cannot work, and deploy/berth.yaml is what it renders. Needs `helm`.
 //!
-//! After a change of the chart: `BERTH_REGENERATE=1 cargo test -p berth-tidy --test chart`, and commit both.
+//! After a change of the chart: `cargo xtask regenerate`, and commit both.
 
 mod beside;
 mod clients;
@@ -82,7 +82,7 @@ fn the_plain_manifest_is_the_chart() {
     let there = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         there == made,
-        "deploy/berth.yaml is stale: BERTH_REGENERATE=1 cargo test -p berth-tidy --test chart"
+        "deploy/berth.yaml is stale: cargo xtask regenerate"
     );
 }
 

@@ -1,7 +1,7 @@
 //! The manual is complete: its reference pages are current, and its index has every page.
 //!
 //! After a change of values, objects, annotations, metrics, error codes or .proto files:
-//! `BERTH_REGENERATE=1 cargo test -p berth-tidy manual::`, and commit the pages.
+//! `cargo xtask regenerate`, and commit the pages.
 
 use std::path::Path;
 

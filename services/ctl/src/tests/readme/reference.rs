@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::{Arg, Command};
 
-const REGENERATE: &str = "BERTH_REGENERATE=1 cargo test -p berthctl --bins readme";
+const REGENERATE: &str = "cargo xtask regenerate";
 
 /// An option that so many commands have, with the same help, is explained once.
 const SHARED_BY: usize = 4;

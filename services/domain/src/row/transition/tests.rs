@@ -10,7 +10,7 @@ fn is_committed(name: &str, table: &str) {
     let committed = std::fs::read_to_string(&path).expect("the table");
     assert_eq!(
         committed, table,
-        "BERTH_REGENERATE=1 cargo test -p berth-domain, and read the difference"
+        "cargo xtask regenerate, and read the difference"
     );
 }
 
