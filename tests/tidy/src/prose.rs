@@ -1,8 +1,11 @@
-//! The prose of the README and the manual is wrapped, so that it reads well in an editor and in a diff.
+//! The README, the manual and the comments of shipped code are wrapped, so that they read well in
+//! an editor and in a diff.
 
 use crate::tree::Tree;
 
 const WIDTH_CHARS: usize = 120;
+/// Comments are as wide as code. Stable rustfmt does not wrap them.
+const COMMENT_WIDTH_CHARS: usize = 100;
 
 /// No hand-written line is too wide, except in tables and code, or if it cannot be broken.
 pub fn wrapped(tree: &Tree) -> Vec<String> {
@@ -26,6 +29,30 @@ pub fn wrapped(tree: &Tree) -> Vec<String> {
     findings
 }
 
+/// Finds comment lines in shipped code that are too wide, and could be broken.
+pub fn comments_wrapped(tree: &Tree) -> Vec<String> {
+    let mut findings = Vec::new();
+    for (path, text) in tree.rust() {
+        if path.split(['/', '.']).any(|part| part == "tests") || path.starts_with("proto/") {
+            continue;
+        }
+        let shipped = text.lines().take_while(|line| *line != "mod tests {");
+        for (at, line) in shipped.enumerate() {
+            let Some(comment) = line.trim_start().strip_prefix("//") else {
+                continue;
+            };
+            let comment = comment.trim_start_matches(['/', '!', ' ']);
+            if line.chars().count() > COMMENT_WIDTH_CHARS && is_breakable(comment) {
+                findings.push(format!(
+                    "{path}:{}: wrap this comment at {COMMENT_WIDTH_CHARS} characters",
+                    at + 1
+                ));
+            }
+        }
+    }
+    findings
+}
+
 /// A table's row, a single word and a single link must each stay on one line.
 fn is_breakable(line: &str) -> bool {
     let link = line
@@ -37,7 +64,7 @@ fn is_breakable(line: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::wrapped;
+    use super::{comments_wrapped, wrapped};
     use crate::tree::Tree;
 
     /// Promise (negative control): wide prose is found, but no table, code, single link or generated page.
@@ -53,6 +80,21 @@ mod tests {
         assert_eq!(
             wrapped(&tree),
             ["deploy/docs/a.md:7: wrap this line at 120 characters"]
+        );
+    }
+
+    /// Promise (negative control): a wide comment is found in shipped code, but not in tests.
+    #[test]
+    fn only_wide_comments_are_found() {
+        let full = format!("/// {}", "é ".repeat(48));
+        let source = format!("{full}\n{full}x\nmod tests {{\n{full}x\n");
+        let tree = Tree::made_up([
+            ("services/a/src/b.rs", source.as_str()),
+            ("services/a/src/tests.rs", source.as_str()),
+        ]);
+        assert_eq!(
+            comments_wrapped(&tree),
+            ["services/a/src/b.rs:2: wrap this comment at 100 characters"]
         );
     }
 }

@@ -122,6 +122,12 @@ fn the_prose_is_wrapped() {
     holds(prose::wrapped);
 }
 
+/// Promise: the comments of shipped code are wrapped at 100 columns.
+#[test]
+fn the_comments_are_wrapped() {
+    holds(prose::comments_wrapped);
+}
+
 /// Promise: every figure of the README was measured.
 #[test]
 fn no_figure_is_left_open() {
